@@ -120,7 +120,11 @@ fn check_all_created_znodes(client: &mut RawClient, writer: usize, ledger: &Writ
     assert!(names.len() <= ledger.creates_sent, "{}", names.len());
     let names: BTreeSet<&str> = names.iter().map(|name| &**name).collect();
     let name = |path: &String| path.rsplit('/').next().unwrap().to_owned();
-    let lost = (ledger.created.iter().map(name)).find(|name| !names.contains(&**name));
+    let lost = ledger
+        .created
+        .iter()
+        .map(name)
+        .find(|name| !names.contains(&**name));
     assert_eq!(lost, None, "of writer {writer}");
 }
 

@@ -122,14 +122,18 @@ fn members_are_found_by_name_after_their_address_has_changed() {
 fn members_are_found_by_names_and_addresses_of_either_family() {
     let folder = tempdir().unwrap();
     let hosts = ["[::1]", "localhost", "127.0.0.1"];
-    let lines: Vec<_> = (hosts.iter().zip(1..))
+    let lines: Vec<_> = hosts
+        .iter()
+        .zip(1..)
         .map(|(host, sid)| {
             let [quorum, election] = [(); 2].map(|()| reserve_address().port());
             format!("server.{sid}={host}:{quorum}:{election}")
         })
         .collect();
     let clients = hosts.map(|_| reserve_address());
-    let servers: Vec<_> = (clients.iter().zip(1..))
+    let servers: Vec<_> = clients
+        .iter()
+        .zip(1..)
         .map(|(&client, sid)| {
             let data_dir = folder.path().join(format!("server{sid}"));
             std::fs::create_dir(&data_dir).unwrap();

@@ -111,7 +111,9 @@ fn session_dump_lines(dump: &str, session: &str) -> String {
     let (sessions, _) = dump.split_once("ephemeral nodes dump:").unwrap();
     let is_digit = |character: char| character.is_ascii_digit();
     let sessions = sessions.replace(session, "session");
-    let lines = (sessions.lines()).filter(|line| !line.contains(" expire at "));
+    let lines = sessions
+        .lines()
+        .filter(|line| !line.contains(" expire at "));
     lines
         .map(|line| format!("{}\n", line.replace(is_digit, "")))
         .collect()

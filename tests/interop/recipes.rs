@@ -550,7 +550,9 @@ impl AgentProcess {
     async fn send_request(&mut self, verb: &str, recipe: &str, name: &str) -> AgentRequest {
         let path = format!("{}/{name}", self.root);
         let watched = path.clone();
-        let watch_set = (self.proxy).wait_for_frame(move |frame| sets_watch_below(frame, &watched));
+        let watch_set = self
+            .proxy
+            .wait_for_frame(move |frame| sets_watch_below(frame, &watched));
         AgentRequest {
             watch_set: watch_set.map(drop).boxed().shared(),
             what: format!("{}: {verb} {recipe} {path}", self.name),
@@ -577,7 +579,8 @@ impl AgentProcess {
     }
 
     fn wait_for_reconnect(&self) -> impl Future + use<> {
-        (self.proxy).wait_for_frame(|frame| matches!(frame.content, FrameContent::Connected(_)))
+        self.proxy
+            .wait_for_frame(|frame| matches!(frame.content, FrameContent::Connected(_)))
     }
 }
 

@@ -37,7 +37,8 @@ fn require_tls(ensemble: &mut Ensemble) {
         ));
         certificates += &keytool("-exportcert -rfc");
         ensemble.configure(sid, |settings| {
-            (settings.set("sslQuorum", "true"))
+            settings
+                .set("sslQuorum", "true")
                 .set("ssl.quorum.keyStore.location", store.to_str().unwrap())
                 .set("ssl.quorum.keyStore.password", "secret")
                 .set(
@@ -53,7 +54,8 @@ fn require_sasl(ensemble: &mut Ensemble, sid: u8, jaas: &str) {
     let file = ensemble.folder().join(format!("{sid}.jaas"));
     fs::write(&file, jaas).unwrap();
     ensemble.configure(sid, |settings| {
-        (settings.set("quorum.auth.enableSasl", "true"))
+        settings
+            .set("quorum.auth.enableSasl", "true")
             .set("quorum.auth.learnerRequireSasl", "true")
             .set("quorum.auth.serverRequireSasl", "true")
             .with_system_property("java.security.auth.login.config", file.to_str().unwrap())
@@ -116,7 +118,8 @@ fn a_mixed_ensemble_works_with_kerberos() {
         require_sasl(&mut ensemble, sid, &jaas);
         ensemble.configure(sid, |settings| {
             let krb5_conf = kdc.path("krb5.conf");
-            (settings.set("quorum.auth.kerberos.servicePrincipal", "zkquorum/_HOST"))
+            settings
+                .set("quorum.auth.kerberos.servicePrincipal", "zkquorum/_HOST")
                 .with_system_property("java.security.krb5.conf", krb5_conf.to_str().unwrap())
         });
     }

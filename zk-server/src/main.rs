@@ -132,7 +132,9 @@ impl DevArgs {
     fn servers(&self) -> u16 {
         let is_of_one = self.data.join("version-2").is_dir();
         let is_of_several = self.data.join("1").join("version-2").is_dir();
-        let servers = (self.servers).unwrap_or(if is_of_one { 1 } else { DEV_SERVERS_DEFAULT });
+        let servers = self
+            .servers
+            .unwrap_or(if is_of_one { 1 } else { DEV_SERVERS_DEFAULT });
         let unserved = match servers {
             1 => is_of_several.then_some("an ensemble; use --servers to start it"),
             _ => is_of_one.then_some("a single server; use --servers 1 to start it"),
@@ -167,7 +169,10 @@ impl DevArgs {
 fn main() -> ExitCode {
     let cli = ServerArgs::parse();
     let is_dev = matches!(cli.command, ServerCommand::Dev(_));
-    let filter = (cli.log.as_deref()).unwrap_or(if is_dev { "warn" } else { "info" });
+    let filter = cli
+        .log
+        .as_deref()
+        .unwrap_or(if is_dev { "warn" } else { "info" });
     let log = match LogWriter::init(cli.log_format, filter) {
         Ok(log) => log,
         Err(error) => {
@@ -313,10 +318,10 @@ fn probe_server(args: &ConfigArgs) -> Result<io::Result<String>, ServerError> {
 fn load_config(args: &ConfigArgs) -> Result<LoadedConfig, ConfigError> {
     let values = JVM_VARIABLES.map(|name| std::env::var_os(name).unwrap_or_default());
     let values = values.each_ref().map(|value| value.to_string_lossy());
-    let jvm_flags: Vec<_> = (JVM_VARIABLES
+    let jvm_flags: Vec<_> = JVM_VARIABLES
         .into_iter()
-        .zip(values.iter().map(|value| &**value)))
-    .collect();
+        .zip(values.iter().map(|value| &**value))
+        .collect();
     Config::load(&args.path, &jvm_flags, &args.overrides)
 }
 
@@ -328,7 +333,9 @@ fn run_dev_servers(
     let tls = args
         .tls
         .then(|| GeneratedFiles::create_or_reuse(&args.data.join("tls")));
-    let tls = (tls.transpose()).map_err(system_error("cannot create the certificates"))?;
+    let tls = tls
+        .transpose()
+        .map_err(system_error("cannot create the certificates"))?;
     let tls = tls.as_ref();
     let builders = match args.servers() {
         1 => vec![Server::builder().config(dev_config(&args.data, args.port, tls))],

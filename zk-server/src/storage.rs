@@ -238,8 +238,9 @@ impl StorageThread {
             clippy::cast_possible_truncation,
             reason = "the limit needs no exact value"
         )]
-        let bytes_max =
-            (self.snapshot_size_factor).map(|share| (share * snapshot_bytes as f64) as u64);
+        let bytes_max = self
+            .snapshot_size_factor
+            .map(|share| (share * snapshot_bytes as f64) as u64);
         let bytes_max = bytes_max.map(|bytes| bytes.min(LOG_DIFF_BYTES_MAX));
         self.log_read_tasks.spawn_blocking(move || {
             let checked = bytes_max.map(|bytes_max| history.check_diff(after, to, bytes_max));
@@ -732,7 +733,7 @@ impl SnapshotThread {
             Err(SnapshotError::Cancelled) => return Ok(()),
             written => written.map_err(DataError::Snapshot)?,
         };
-        (self.stats.snapshot_time).add(to_millis(start.elapsed()));
+        self.stats.snapshot_time.add(to_millis(start.elapsed()));
         info!(
             path = %file.path.display(), bytes = file.bytes, took = ?start.elapsed(),
             "snapshot written"

@@ -187,7 +187,10 @@ async fn mntr_counts_operations_and_ttl_nodes() {
     }
     let mntr = send_four_letter_word(server.local_addr(), "mntr").await;
     let is_counter = |line: &&str| line.starts_with("zk_op_count_") || line.starts_with("zk_ttl_");
-    let counted = (mntr.lines().filter(is_counter)).filter(|line| !line.ends_with("\t0"));
+    let counted = mntr
+        .lines()
+        .filter(is_counter)
+        .filter(|line| !line.ends_with("\t0"));
     let expected = [
         "zk_op_count_total\t7",
         "zk_op_count_create_session\t1",

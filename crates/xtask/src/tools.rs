@@ -116,7 +116,9 @@ pub(crate) const KUBERNETES: ExternalTool = ExternalTool {
 
 /// Fails if tools are missing. The error names each of them, and how to install it.
 pub(crate) fn require_tools(tools: &[ExternalTool]) -> Result<()> {
-    let missing: String = (tools.iter().filter(|tool| !tool.is_installed()))
+    let missing: String = tools
+        .iter()
+        .filter(|tool| !tool.is_installed())
         .map(|tool| format!("\n  {}: {}", tool.name, tool.install_hint))
         .collect();
     ensure!(

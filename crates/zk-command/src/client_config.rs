@@ -204,7 +204,8 @@ impl ClientProperties {
             service.as_deref().unwrap_or("zookeeper"),
             realm.unwrap_or_default(),
         );
-        (self.take("zookeeper.server.principal")).unwrap_or(format!("{service}/_HOST{realm}"))
+        self.take("zookeeper.server.principal")
+            .unwrap_or(format!("{service}/_HOST{realm}"))
     }
 
     fn insert(&mut self, key: String, text: &str, origin: String, is_from_file: bool) {

@@ -70,7 +70,10 @@ impl SecurityOptions {
                 tls.trust_store = Some(store(path));
             }
             if let Some(path) = &self.tls_cert {
-                (tls.key_store.insert(store(path)).key_file).clone_from(&self.tls_key);
+                tls.key_store
+                    .insert(store(path))
+                    .key_file
+                    .clone_from(&self.tls_key);
             }
             tls.server_name.clone_from(&self.tls_server_name);
         }

@@ -296,7 +296,9 @@ async fn collect_sessions(
     }
     for SessionPath { session: id, path } in SessionPath::parse_list(&ephemerals) {
         let session = sessions.entry(id.to_owned()).or_default();
-        (session.ephemerals).push(path, paths_max(id, PATHS_CHECKED_PER_SESSION));
+        session
+            .ephemerals
+            .push(path, paths_max(id, PATHS_CHECKED_PER_SESSION));
     }
     add_loads(&mut sessions, all_loads);
     for session in sessions.values_mut() {

@@ -130,7 +130,9 @@ impl EnsembleMonitor {
             depth: SurveyDepth::Overview,
         };
         let survey = plan.survey().await;
-        let reports = (members.iter().zip(&survey.servers))
+        let reports = members
+            .iter()
+            .zip(&survey.servers)
             .map(|(member, server)| MemberReport::new(member, server, &survey));
         let splits: Vec<_> = survey
             .find_splits()

@@ -66,7 +66,11 @@ pub(crate) async fn rollback(
     Json(RollbackRequest { path, number }): Json<RollbackRequest>,
 ) -> Result<Json<Value>> {
     let history = join(&path, "history");
-    if (zk.exists(&history).await?).is_some_and(|stat| stat.num_children > REVISIONS_MAX) {
+    if zk
+        .exists(&history)
+        .await?
+        .is_some_and(|stat| stat.num_children > REVISIONS_MAX)
+    {
         let text = format!("{history} has too many children for the history of a configuration.");
         return Err(ApiError(StatusCode::BAD_REQUEST, text));
     }

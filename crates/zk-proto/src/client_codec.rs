@@ -235,7 +235,7 @@ impl ClientCodec {
 
     /// Removes the oldest request that a reply with this xid answers, and all requests before it.
     fn take_request(&mut self, xid: Xid) -> Option<RequestHeader> {
-        let index = (self.unanswered.iter()).position(|request| {
+        let index = self.unanswered.iter().position(|request| {
             request.xid == xid || (request.op == OpCode::PING && xid == Xid::PING)
         })?;
         self.unanswered.drain(..=index).next_back()

@@ -77,7 +77,11 @@ impl<'a> Path<'a> {
         let is_plain = |(before, byte)| {
             matches!(byte, b' '..=b'~') & ((before != b'/') | !matches!(byte, b'.' | b'/'))
         };
-        if (text.bytes().zip(relative.bytes())).fold(true, |all, pair| all & is_plain(pair)) {
+        if text
+            .bytes()
+            .zip(relative.bytes())
+            .fold(true, |all, pair| all & is_plain(pair))
+        {
             return Ok(Self(text));
         }
         for part in relative.split('/') {

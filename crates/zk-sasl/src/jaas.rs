@@ -60,7 +60,10 @@ impl JaasFile {
                 modules.push(input.module(&property)?);
             }
             input.expect(';')?;
-            if (sections.insert(name.clone(), JaasSection { line, modules })).is_some() {
+            if sections
+                .insert(name.clone(), JaasSection { line, modules })
+                .is_some()
+            {
                 let message = format!("the section {name} is repeated");
                 return Err(JaasError { line, message });
             }
@@ -121,7 +124,9 @@ impl fmt::Debug for JaasFile {
 
 impl JaasSection {
     fn kerberos_module(&self) -> Option<&LoginModule> {
-        (self.modules.iter()).find(|module| module.class.ends_with("Krb5LoginModule"))
+        self.modules
+            .iter()
+            .find(|module| module.class.ends_with("Krb5LoginModule"))
     }
 
     fn error(&self, message: &str) -> JaasError {
@@ -195,13 +200,17 @@ impl JaasReader<'_> {
     }
 
     fn expect(&mut self, sign: char) -> Result<(), JaasError> {
-        (self.accept(sign).then_some(())).ok_or_else(|| self.error(format!("expected {sign}")))
+        self.accept(sign)
+            .then_some(())
+            .ok_or_else(|| self.error(format!("expected {sign}")))
     }
 
     /// Reads a text in quotes, or a bare word.
     fn word(&mut self, expected: &str) -> Result<String, JaasError> {
         if self.accept('"') {
-            return (self.quoted_text()).ok_or_else(|| self.error("a \" is never closed".into()));
+            return self
+                .quoted_text()
+                .ok_or_else(|| self.error("a \" is never closed".into()));
         }
         let is_letter = |character: char| character.is_alphabetic() || "$_*".contains(character);
         if !self.rest.starts_with(is_letter) {

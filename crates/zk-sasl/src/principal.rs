@@ -22,8 +22,9 @@ impl<'a> Principal<'a> {
     #[must_use]
     pub fn parse(text: &'a str) -> Option<Self> {
         let (owner, realm) = text.split_once('@')?;
-        let (name, host) =
-            (owner.split_once('/')).map_or((owner, None), |(user, realm)| (user, Some(realm)));
+        let (name, host) = owner
+            .split_once('/')
+            .map_or((owner, None), |(user, realm)| (user, Some(realm)));
         let is_plain = |part: &str| !part.contains(['/', '@', '\\']);
         ([name, realm].into_iter().chain(host).all(is_plain)).then_some(Self { name, host, realm })
     }

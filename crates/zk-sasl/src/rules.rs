@@ -85,7 +85,10 @@ impl NameRules {
         let malformed = || SaslError::new(format!("{name:?} is not a valid principal"));
         let principal = Principal::parse(name).ok_or_else(malformed)?;
         let realm = self.default_realm.as_deref();
-        let short = (self.rules.iter()).find_map(|rule| rule.apply(principal, realm));
+        let short = self
+            .rules
+            .iter()
+            .find_map(|rule| rule.apply(principal, realm));
         let Some(mut id) = short.filter(|short| !short.contains(['/', '@'])) else {
             return Ok(name.to_owned());
         };
@@ -114,7 +117,9 @@ impl NameRule {
         let from = part(4).map(|pattern| compile(pattern, false)).transpose()?;
         let (to, limit) = (part(5).unwrap_or(""), usize::from(part(6).is_none()));
         let has_group = |from: &Regex, index| (index < from.captures_len()).then_some("");
-        if (from.as_ref()).is_some_and(|from| expand(to, |group| has_group(from, group)).is_none())
+        if from
+            .as_ref()
+            .is_some_and(|from| expand(to, |group| has_group(from, group)).is_none())
         {
             let text = format!("{to:?} has a $ without the number of a group");
             return Err(SaslError::new(text));

@@ -70,7 +70,10 @@ impl AuditedWrite {
 
     pub(crate) fn set_result(&mut self, result: &Result<Response, ErrorCode>) {
         self.is_applied = Some(result.is_ok());
-        let mut creations = (self.changes.iter_mut()).filter(|change| change.op == OpCode::CREATE);
+        let mut creations = self
+            .changes
+            .iter_mut()
+            .filter(|change| change.op == OpCode::CREATE);
         let mut set_path = |path: &String| {
             if let Some(creation) = creations.next() {
                 creation.path.clone_from(path);

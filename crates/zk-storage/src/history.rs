@@ -118,7 +118,7 @@ impl HistoryReader {
             Some(newest) => newest,
             None => return Err(HistoryError::TooOld { from, oldest }),
         };
-        txns.start_header = (txns.start_header).filter(|header| header.zxid == txns.start);
+        txns.start_header = txns.start_header.filter(|header| header.zxid == txns.start);
         txns.sequence = TxnSequence::new(txns.start, [&snapshots[..], &txns.epoch_ends].concat());
         Ok(txns)
     }

@@ -53,7 +53,9 @@ impl RecoveryFiles {
     pub(crate) fn loaded_trailer(&self, file: &DataFile) -> Option<SnapshotTrailer> {
         let files = self.lock();
         let snapshot = files.snapshot.as_ref()?;
-        (files.trailer).filter(|_| snapshot.path == file.path && snapshot.bytes == file.bytes)
+        files
+            .trailer
+            .filter(|_| snapshot.path == file.path && snapshot.bytes == file.bytes)
     }
 
     /// Renames the file `partial` to a snapshot. This may replace the snapshot that

@@ -113,7 +113,9 @@ impl ServerStatus {
     /// Whether the server is `zk-server`, and not Apache's server.
     #[must_use]
     pub fn is_zk_server(&self) -> bool {
-        (self.version.as_ref()).is_some_and(|version| version.contains("-zk-server."))
+        self.version
+            .as_ref()
+            .is_some_and(|version| version.contains("-zk-server."))
     }
 }
 

@@ -48,7 +48,8 @@ impl EnsembleSurvey {
     /// count, because the others may have missed changes.
     #[must_use]
     pub fn find_splits(&self) -> Vec<EnsembleSplit> {
-        let histories = (self.writable_servers())
+        let histories = self
+            .writable_servers()
             .filter_map(|server| Some((server, server.setting("historyId").ok()?)));
         let memberships = self.writable_servers().filter_map(|server| {
             let identity = server.identity.as_ref().ok()?;
@@ -89,7 +90,8 @@ impl EnsembleSurvey {
     }
 
     fn find_digest_mismatch(&self) -> Option<EnsembleSplit> {
-        let known = (self.writable_servers())
+        let known = self
+            .writable_servers()
             .filter_map(|server| Some((server, server.digests.as_ref().ok()?)));
         let known: Vec<_> = known.collect();
         for (index, (server, digests)) in known.iter().enumerate() {

@@ -154,7 +154,9 @@ impl SurveyPlan<'_> {
         let mntr = self.access.send_word(target, "mntr").await;
         let conf = self.access.send_word(target, "conf").await;
         let hash = self.access.send_word(target, "hash").await;
-        let mut identity = (conf.clone()).and_then(|conf| MemberIdentity::parse_conf(&conf));
+        let mut identity = conf
+            .clone()
+            .and_then(|conf| MemberIdentity::parse_conf(&conf));
         if identity.is_err()
             && (status.mode == ServerMode::Leader || status.mode.is_learner())
             && let Some(reading) = self.access.read_identity(&target.address)
@@ -217,7 +219,8 @@ fn list_other_members(named: &[ServerSurvey], uses_tls: bool) -> Vec<SurveyTarge
     let has_address = |member: &SurveyTarget, server: &ServerSurvey| {
         !member.is_ambiguous && member.address == server.target.address
     };
-    let strangers: Vec<_> = (named.iter())
+    let strangers: Vec<_> = named
+        .iter()
         .filter(|server| server.identity.is_err())
         .filter(|server| server.mode() != Some(ServerMode::Standalone))
         .filter(|server| !members.iter().any(|member| has_address(member, server)))
@@ -236,7 +239,9 @@ fn list_other_members(named: &[ServerSurvey], uses_tls: bool) -> Vec<SurveyTarge
 /// Whether two servers have no `server.N` line in common. They may belong to two ensembles with
 /// the same ids.
 fn has_unrelated_memberships(servers: &[ServerSurvey]) -> bool {
-    let identities = (servers.iter()).filter_map(|server| server.identity.as_ref().ok());
+    let identities = servers
+        .iter()
+        .filter_map(|server| server.identity.as_ref().ok());
     let mut memberships = identities.map(|identity| identity.membership.servers());
     let Some(first) = memberships.next() else {
         return false;
@@ -248,7 +253,9 @@ fn has_unrelated_memberships(servers: &[ServerSurvey]) -> bool {
 /// can be a load balancer, which sends each word to another member.
 fn add_member(servers: &mut Vec<ServerSurvey>, member: ServerSurvey) {
     let is_same = |server: &ServerSurvey| {
-        (server.is_same_process(&member)).unwrap_or_else(|| server.identity == member.identity)
+        server
+            .is_same_process(&member)
+            .unwrap_or_else(|| server.identity == member.identity)
     };
     if member.identity.is_err() {
         if servers.iter().all(|server| server.id() != member.id()) {
@@ -292,7 +299,9 @@ impl EnsembleSurvey {
 
     /// The servers with this role.
     pub fn servers_in(&self, mode: ServerMode) -> impl Iterator<Item = &ServerSurvey> {
-        (self.servers.iter()).filter(move |server| server.mode() == Some(mode))
+        self.servers
+            .iter()
+            .filter(move |server| server.mode() == Some(mode))
     }
 
     /// The membership of the leader, or else of another server.

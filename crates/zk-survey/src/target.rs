@@ -40,7 +40,8 @@ impl SurveyTarget {
         let targets = addresses.iter().map(|(id, address)| Self {
             id: Some(*id),
             address: address.clone(),
-            is_ambiguous: (addresses.iter())
+            is_ambiguous: addresses
+                .iter()
                 .any(|(other_id, other)| other == address && other_id != id),
         });
         targets.collect()

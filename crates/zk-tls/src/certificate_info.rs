@@ -47,7 +47,9 @@ pub(crate) fn matches_host(pattern: &str, host: &str) -> bool {
         return pattern == host;
     };
     let matches_label = match first.split_once('*') {
-        Some((start, end)) => (label.strip_prefix(start)).is_some_and(|rest| rest.ends_with(end)),
+        Some((start, end)) => label
+            .strip_prefix(start)
+            .is_some_and(|rest| rest.ends_with(end)),
         None => first == label,
     };
     matches_label && domain == host_domain

@@ -52,7 +52,9 @@ impl GeneratedFiles {
     /// The settings of the client.
     #[must_use]
     pub fn client_config(&self) -> TlsConfig {
-        (TlsConfig::default().trust_store(&self.ca)).key_store(&self.client)
+        TlsConfig::default()
+            .trust_store(&self.ca)
+            .key_store(&self.client)
     }
 
     /// The settings of a server.

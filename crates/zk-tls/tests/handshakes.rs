@@ -46,11 +46,15 @@ async fn assert_with_rustls(shown: CertifiedKey, expected: &str) {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(chain("ca"));
     let client = ClientConfig::builder_with_provider(default_provider().into());
-    let client = (client.with_safe_default_protocol_versions().unwrap())
+    let client = client
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_root_certificates(roots)
         .with_client_cert_resolver(shown.clone());
     let server = ServerConfig::builder_with_provider(default_provider().into());
-    let server = (server.with_safe_default_protocol_versions().unwrap())
+    let server = server
+        .with_safe_default_protocol_versions()
+        .unwrap()
         .with_no_client_auth()
         .with_cert_resolver(shown);
     let client = TlsConnector::from(Arc::new(client));

@@ -50,7 +50,9 @@ pub(crate) fn join(names: &str) -> NamedTempFile {
 
 /// The settings of a peer that trusts `ca.pem`.
 pub(crate) fn config(keys: &str) -> TlsConfig {
-    (TlsConfig::default().key_store(store(keys))).trust_store(store("ca"))
+    TlsConfig::default()
+        .key_store(store(keys))
+        .trust_store(store("ca"))
 }
 
 pub(crate) fn load(config: TlsConfig) -> TlsContext {

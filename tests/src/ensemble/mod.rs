@@ -544,8 +544,10 @@ impl Ensemble {
     pub fn move_session(&self, client: &RawClient, sid: u8) -> RawClient {
         let session = client.session();
         let timeout = Duration::from_millis(session.timeout_ms.unsigned_abs().into());
-        let has_caught_up =
-            || (self.status(sid)).is_some_and(|status| status.zxid >= client.last_zxid_seen());
+        let has_caught_up = || {
+            self.status(sid)
+                .is_some_and(|status| status.zxid >= client.last_zxid_seen())
+        };
         wait_until(&format!("member {sid} catches up"), timeout, has_caught_up);
         let moved = RawClient::open_or_resume(Some(client), self.address(sid), timeout, timeout)
             .unwrap_or_else(|error| panic!("member {sid} refused the session: {error}"));

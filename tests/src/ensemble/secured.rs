@@ -30,7 +30,10 @@ impl Ensemble {
     #[must_use]
     pub fn new_secured(settings: &EnsembleSettings) -> Self {
         let mut ensemble = Self::new(settings);
-        let has_apache = (settings.members.iter()).any(|(kind, _)| *kind == ServerKind::Apache);
+        let has_apache = settings
+            .members
+            .iter()
+            .any(|(kind, _)| *kind == ServerKind::Apache);
         for sid in ensemble.sids() {
             if has_apache {
                 ensemble.add_settings_for_apache(sid);
@@ -112,7 +115,8 @@ impl Ensemble {
         let jaas = self.data_dir(sid).join("jaas.conf");
         let netty = "org.apache.zookeeper.server.NettyServerCnxnFactory";
         self.configure(sid, |settings| {
-            (settings.set("serverCnxnFactory", netty))
+            settings
+                .set("serverCnxnFactory", netty)
                 .with_system_property("java.security.auth.login.config", &jaas.to_string_lossy())
         });
     }

@@ -65,7 +65,8 @@ pub(crate) fn hash_of_inputs(model: &EnsembleModel, servers: &[&Server]) -> u64 
 
 pub(crate) fn run_election(model: &EnsembleModel, servers: &[&Server]) -> ElectionOutcome {
     let ids: Vec<_> = servers.iter().map(|server| server.id).collect();
-    let mut voters: BTreeMap<_, _> = (servers.iter())
+    let mut voters: BTreeMap<_, _> = servers
+        .iter()
         .map(|&server| (server.id, Voter::start(model, server.clone(), &ids)))
         .collect();
     let mut now = Duration::ZERO;
@@ -89,7 +90,8 @@ pub(crate) fn run_election(model: &EnsembleModel, servers: &[&Server]) -> Electi
         let followers = voters.values().filter(|voter| voter.follows(leader));
         (leader, followers.map(|voter| voter.server.id).collect())
     });
-    let servers = (voters.into_values())
+    let servers = voters
+        .into_values()
         .map(|Voter { server, .. }| (server.memberships, server.history.is_incomplete))
         .collect();
     ElectionOutcome { servers, winner }

@@ -51,8 +51,9 @@ impl Mistake {
             Self::ClonedEnsemble { epoch: 2 },
             Self::ClonedEnsemble { epoch: 9 },
         ];
-        let others =
-            (model.server_ids()).filter(|&other| other != id && !state.server(other).is_empty());
+        let others = model
+            .server_ids()
+            .filter(|&other| other != id && !state.server(other).is_empty());
         mistakes.extend(others.map(Self::DataOf));
         let active = server.memberships.active().version();
         let older = server.reconfigs().filter(|txn| txn.zxid < active);

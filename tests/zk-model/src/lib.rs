@@ -166,7 +166,9 @@ impl NodeState {
     /// Whether every client has one of these permissions.
     #[must_use]
     pub fn permits(&self, perms: Perms) -> bool {
-        (self.acl.iter()).any(|entry| entry.id.scheme == "world" && entry.perms.intersects(perms))
+        self.acl
+            .iter()
+            .any(|entry| entry.id.scheme == "world" && entry.perms.intersects(perms))
     }
 
     fn is_ephemeral(&self, extended_types: bool) -> bool {
@@ -245,7 +247,7 @@ impl TreeModel {
 
     /// The znodes that exist after the last transaction, except those that the server makes itself.
     pub fn client_nodes(&self) -> impl Iterator<Item = (&str, &NodeState)> {
-        (self.nodes.iter()).filter_map(|(path, history)| {
+        self.nodes.iter().filter_map(|(path, history)| {
             let (_, state) = history.states.last()?;
             let is_own =
                 SYSTEM_NODES.contains(&path.as_str()) || path.starts_with("/zookeeper/quota/");

@@ -71,7 +71,9 @@ impl TreeModel {
     /// Closes a session as the next transaction. Deletes its ephemerals, and returns their paths.
     pub fn close_session(&mut self, context: TxnContext) -> Vec<String> {
         self.sessions.remove(&context.session);
-        let owned: Vec<String> = (self.ephemerals.remove(&context.session))
+        let owned: Vec<String> = self
+            .ephemerals
+            .remove(&context.session)
             .unwrap_or_default()
             .into_iter()
             .collect();

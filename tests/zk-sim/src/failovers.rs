@@ -112,7 +112,9 @@ impl World {
         let old_id = self.server(old).id;
         let mut others = self.servers.iter().filter(|server| server.id != old_id);
         let is_replaced = others.all(|server| {
-            (server.core()).is_some_and(|core| core.is_serving() && core.leader() != Some(old_id))
+            server
+                .core()
+                .is_some_and(|core| core.is_serving() && core.leader() != Some(old_id))
         });
         self.require_in_time(is_replaced, &format!("{failure:?}: a new leader serves"))?;
         self.run_for(FAULT_DURATION + RECOVERY_TIME)

@@ -228,7 +228,7 @@ impl SimNetwork {
     /// connection exceed `timeout`.
     pub(crate) fn end_long_delays(&mut self, timeout: Duration) {
         self.plan.delay_spike_per_mille = 0;
-        self.plan.jitter_mean = (self.plan.jitter_mean).min(timeout / TIMEOUT_TO_DELAY_RATIO);
+        self.plan.jitter_mean = self.plan.jitter_mean.min(timeout / TIMEOUT_TO_DELAY_RATIO);
     }
 
     pub(crate) fn machine_mut(&mut self, index: MachineIndex) -> &mut MachineState {
@@ -364,7 +364,8 @@ impl SimNetwork {
 
     /// The number of bytes that a side has sent.
     pub(crate) fn sent_bytes(&self, number: ConnNumber, from: ConnSide) -> u64 {
-        (self.get(number)).map_or(0, |conn| conn.pipes[from.other()].total_bytes)
+        self.get(number)
+            .map_or(0, |conn| conn.pipes[from.other()].total_bytes)
     }
 
     /// The number of bytes that have arrived at a side, or were lost when the connection broke.
@@ -581,7 +582,9 @@ impl SimNetwork {
     }
 
     fn enqueue_close(&mut self, net_ctx: &mut NetContext<'_>, number: ConnNumber, to: ConnSide) {
-        let is_closed = (self.get(number)).is_none_or(|conn| conn.states[to] == SideState::Closed);
+        let is_closed = self
+            .get(number)
+            .is_none_or(|conn| conn.states[to] == SideState::Closed);
         if !is_closed {
             self.enqueue_segment(net_ctx, number, to, Segment::Close);
         }

@@ -437,7 +437,12 @@ impl WorldPlan {
             };
             (server_id_of(index), server_line(server_id_of(index), role))
         });
-        let groups = || (self.groups.iter().enumerate()).map(|(at, of)| (server_id_of(at), of));
+        let groups = || {
+            self.groups
+                .iter()
+                .enumerate()
+                .map(|(at, of)| (server_id_of(at), of))
+        };
         let hierarchy = (!self.groups.is_empty()).then(|| Hierarchy {
             groups: groups()
                 .map(|(id, &(group, _))| (id, GroupId(server_id_of(group).0)))
@@ -521,7 +526,8 @@ const EXTENSIONS_SEED_MIN: u64 = 10_000_000_000;
 impl WorkloadPlan {
     fn draw(random: &mut Random, clients: u64, extended_types: bool) -> Self {
         let acts = ClientAction::ALL;
-        let mut weights: Vec<u32> = (acts.iter())
+        let mut weights: Vec<u32> = acts
+            .iter()
             .map(|act| {
                 if random.chance(250) || *act == ClientAction::CreateTtl && !extended_types {
                     0
@@ -569,7 +575,8 @@ impl FaultPlan {
 
     fn draw(random: &mut Random, kinds: FaultKinds, mix: &WorkloadPlan) -> Self {
         let all = FaultKind::value_variants();
-        let mut weights: Vec<u32> = (all.iter())
+        let mut weights: Vec<u32> = all
+            .iter()
             .filter(|kind| !kind.needs_apps() && **kind != FaultKind::WrongFiles)
             .map(|kind| {
                 let is_left_out = random.chance(450);

@@ -326,7 +326,9 @@ impl LogChecker {
             return self.fail_check(client, "C5", &what);
         }
         view.last_zxid = zxid;
-        let verdict = (view.watch_checker).on_reply(&self.checker.model, zxid, &request, &result);
+        let verdict = view
+            .watch_checker
+            .on_reply(&self.checker.model, zxid, &request, &result);
         let session = view.session;
         if let Err(what) = verdict {
             return self.fail_check(client, "C7", &what);

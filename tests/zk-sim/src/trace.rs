@@ -93,7 +93,10 @@ impl Trace {
     /// The last lines about each server and the rest of the world, in the order of time.
     pub(crate) fn last_lines(&self, of_each: usize) -> Vec<String> {
         let skipped = |lines: &VecDeque<_>| lines.len().saturating_sub(of_each);
-        let lines = (self.recent_lines.iter()).flat_map(|lines| lines.iter().skip(skipped(lines)));
+        let lines = self
+            .recent_lines
+            .iter()
+            .flat_map(|lines| lines.iter().skip(skipped(lines)));
         let mut lines: Vec<_> = lines.collect();
         lines.sort_unstable();
         lines.into_iter().map(|(_, line)| line.clone()).collect()

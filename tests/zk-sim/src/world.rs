@@ -684,7 +684,8 @@ impl World {
     fn is_drained(&self) -> bool {
         let newest = self.ctx.checker.newest_zxid();
         let is_equal = |server: &SimServer| {
-            (server.core())
+            server
+                .core()
                 .is_some_and(|core| core.last_zxid() == newest && core.outstanding_count() == 0)
         };
         let is_kept = |&id: &SessionId| {

@@ -93,7 +93,7 @@ impl AdminServer {
         for listener in listeners {
             admin.address = admin.address.or(listener.local_addr().ok());
             let tls = server.security.admin.clone();
-            (admin.tasks).spawn(http::serve(
+            admin.tasks.spawn(http::serve(
                 listener,
                 tls,
                 routes.clone(),

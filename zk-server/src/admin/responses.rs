@@ -187,7 +187,8 @@ impl<'a> WatchesByPath<'a> {
     pub(super) fn of(watches: &'a BTreeMap<String, Vec<SessionId>>, show_id: ShowId) -> Self {
         let ids = |sessions: &Vec<SessionId>| sessions.iter().map(|&id| show_id(id)).collect();
         Self {
-            path_to_session_ids: (watches.iter())
+            path_to_session_ids: watches
+                .iter()
                 .map(|(path, sessions)| (&**path, ids(sessions)))
                 .collect(),
         }

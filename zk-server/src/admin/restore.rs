@@ -87,9 +87,12 @@ impl RestoreCommand {
             return Err(AdminError::new(StatusCode::METHOD_NOT_ALLOWED, text));
         }
         let options = RestoreOptions::parse(&head.uri, &server.config)?;
-        let permit = (self.limiter.try_acquire(server.clock.elapsed())).inspect_err(|_| {
-            server.stats.restores_rate_limited.fetch_add(1, Relaxed);
-        })?;
+        let permit = self
+            .limiter
+            .try_acquire(server.clock.elapsed())
+            .inspect_err(|_| {
+                server.stats.restores_rate_limited.fetch_add(1, Relaxed);
+            })?;
         http::lift_answer_timeout(head);
         let peer = caller.peer;
         let restored = self.restore(server, caller, options, body, permit).await;

@@ -33,7 +33,8 @@ pub(super) async fn run(
         return Err(AdminError::new(StatusCode::METHOD_NOT_ALLOWED, text));
     }
     let body = to_bytes(body, BODY_BYTES_MAX).await;
-    let percentage = (body.map_err(invalid_body))
+    let percentage = body
+        .map_err(invalid_body)
         .and_then(|body| parse_percentage(&body))
         .map_err(|text| AdminError::new(StatusCode::BAD_REQUEST, text))?;
     let chosen = choose_connections(server, percentage);
@@ -50,11 +51,14 @@ fn parse_percentage(body: &[u8]) -> Result<usize, String> {
         return Err("Request body is required".into());
     }
     let fields: Value = serde_json::from_slice(body).map_err(invalid_body)?;
-    let percentage = (fields.get("percentage")).ok_or("Missing required parameter: percentage")?;
+    let percentage = fields
+        .get("percentage")
+        .ok_or("Missing required parameter: percentage")?;
     let percentage = percentage
         .as_u64()
         .and_then(|number| usize::try_from(number).ok());
-    (percentage.filter(|&number| number <= 100))
+    percentage
+        .filter(|&number| number <= 100)
         .ok_or_else(|| "Percentage must be between 0 and 100".into())
 }
 

@@ -145,7 +145,9 @@ impl EffectDispatcher {
         let ensemble = ensemble.expect("only a member of an ensemble has quorum effects");
         match effect {
             QuorumEffect::Vote { to, notification } => {
-                (ensemble.election).send(to, &ElectionMessage::Vote(notification));
+                ensemble
+                    .election
+                    .send(to, &ElectionMessage::Vote(notification));
             }
             QuorumEffect::Heartbeat {
                 to,
@@ -154,7 +156,9 @@ impl EffectDispatcher {
             } => {
                 let traffic = link.and_then(|link| ensemble.traffic(link));
                 heartbeat.sent_bytes = traffic.map_or(0, LinkTraffic::sent_bytes);
-                (ensemble.election).send(to, &ElectionMessage::Heartbeat(heartbeat));
+                ensemble
+                    .election
+                    .send(to, &ElectionMessage::Heartbeat(heartbeat));
             }
             QuorumEffect::ResolveHosts { zxid, hosts } => {
                 ensemble.peers.resolve_reconfig_hosts(zxid, hosts)

@@ -217,8 +217,9 @@ impl LoopState {
     fn next_deadline(&self) -> Option<Duration> {
         let election = self.dispatcher.ensemble.as_ref();
         let election = election.and_then(|ensemble| ensemble.election.next_deadline());
-        let recheck =
-            (self.holds_writes).then(|| self.server.clock.elapsed() + HOLD_CHECK_INTERVAL);
+        let recheck = self
+            .holds_writes
+            .then(|| self.server.clock.elapsed() + HOLD_CHECK_INTERVAL);
         let deadlines = [
             self.core.next_deadline(),
             election,
@@ -243,12 +244,15 @@ impl LoopState {
     fn must_hold_writes(&self) -> bool {
         let (ensemble, audit) = (&self.dispatcher.ensemble, &self.dispatcher.audit);
         self.server.is_disk_far_behind()
-            || (ensemble.as_ref()).is_some_and(EnsembleLinks::is_forwarding_behind)
+            || ensemble
+                .as_ref()
+                .is_some_and(EnsembleLinks::is_forwarding_behind)
             || audit.as_ref().is_some_and(AuditLog::is_behind)
     }
 
     fn handle_input(&mut self, now: InputTime, input: Input) {
-        (self.recorder).on_input(now, &input, self.dispatcher.ensemble.as_ref());
+        self.recorder
+            .on_input(now, &input, self.dispatcher.ensemble.as_ref());
         self.core.handle(now, input);
         self.collect_effects();
     }
@@ -373,7 +377,11 @@ impl LoopState {
             self.holds_writes = !self.holds_writes;
             self.handle_input(now, Input::HoldWrites(self.holds_writes));
         }
-        if (self.core.next_deadline()).is_some_and(|at| at <= now.monotonic) {
+        if self
+            .core
+            .next_deadline()
+            .is_some_and(|at| at <= now.monotonic)
+        {
             self.handle_input(now, Input::Tick);
         }
         if let Some(ensemble) = &mut self.dispatcher.ensemble {
@@ -415,7 +423,8 @@ impl LoopState {
     }
 
     fn on_phase_end(&mut self) {
-        (self.recorder).on_phase_end(&self.core, self.dispatcher.ensemble.as_ref());
+        self.recorder
+            .on_phase_end(&self.core, self.dispatcher.ensemble.as_ref());
     }
 
     /// Sends out the effects of this iteration.
@@ -423,10 +432,14 @@ impl LoopState {
         self.collect_effects();
         self.drain_election_inputs(now);
         let held_bytes = self.core.held_bytes();
-        (self.server.memory).update(&mut self.charged_bytes, held_bytes);
+        self.server
+            .memory
+            .update(&mut self.charged_bytes, held_bytes);
         self.dispatcher.dispatch();
         self.log_digest_mismatch();
-        (self.dispatcher.storage).report_committed(self.core.committed_zxid());
+        self.dispatcher
+            .storage
+            .report_committed(self.core.committed_zxid());
         let bytes = self.dispatcher.send_to_storage()?;
         self.server.unflushed_bytes.fetch_add(bytes, Relaxed);
         self.publish_status();

@@ -37,7 +37,10 @@ pub(super) struct StatsRecorder {
 impl StatsRecorder {
     pub(super) fn new(server: Arc<ServerContext>, role: Option<ServerState>) -> Self {
         if let Some(role) = role {
-            (server.stats.quorum).on_role_changed(role, server.clock.elapsed());
+            server
+                .stats
+                .quorum
+                .on_role_changed(role, server.clock.elapsed());
         }
         let id = server.config.membership.as_ref().map(|member| member.id);
         Self {
@@ -64,7 +67,8 @@ impl StatsRecorder {
     pub(super) fn on_requests_received(&mut self, count: usize, sent_ms: u64) {
         let prep = &self.server.stats.prep;
         prep.requests.fetch_add(count as u64, Relaxed);
-        (prep.queue_time).add_many(self.queues.now_ms.saturating_sub(sent_ms), count as u64);
+        prep.queue_time
+            .add_many(self.queues.now_ms.saturating_sub(sent_ms), count as u64);
     }
 
     pub(super) fn on_input(
@@ -104,7 +108,10 @@ impl StatsRecorder {
                         _ => {}
                     }
                 }
-                (stats.quorum.proposals_received).fetch_add(proposals, Relaxed);
+                stats
+                    .quorum
+                    .proposals_received
+                    .fetch_add(proposals, Relaxed);
                 stats.quorum.commits_received.fetch_add(commits, Relaxed);
             }
             Input::Quorum(QuorumInput::FromLearner { link, packets }) => {
@@ -169,7 +176,9 @@ impl StatsRecorder {
             }
             &Effect::Quorum(QuorumEffect::StateChanged(role)) => {
                 self.role = Some(role);
-                (stats.quorum).on_role_changed(role, self.server.clock.elapsed());
+                stats
+                    .quorum
+                    .on_role_changed(role, self.server.clock.elapsed());
             }
             _ => {}
         }
@@ -188,7 +197,8 @@ impl StatsRecorder {
                 && links.is_some_and(EnsembleLinks::has_learners),
         };
         let now_ms = to_millis(self.server.clock.elapsed());
-        (self.phase_timer).finish_phase(now_ms, work, core, &self.server.stats.phases);
+        self.phase_timer
+            .finish_phase(now_ms, work, core, &self.server.stats.phases);
     }
 
     /// Records the iteration that began at `now`, after its effects are sent out.
@@ -201,15 +211,23 @@ impl StatsRecorder {
         }
         self.queues.record_iteration_stats(stats);
         let phases = core.steps_done() - std::mem::replace(&mut self.steps_done, core.steps_done());
-        (stats.phases.turn_steps_max).fetch_max(phases as u64, Relaxed);
+        stats
+            .phases
+            .turn_steps_max
+            .fetch_max(phases as u64, Relaxed);
         if self.client_messages > 0 {
-            (stats.prep.queue_size).add(std::mem::take(&mut self.client_messages));
+            stats
+                .prep
+                .queue_size
+                .add(std::mem::take(&mut self.client_messages));
         }
         if let Some(batch) = self.logged.take().filter(|_| self.is_up_to_date(core)) {
             self.txn_latencies.add(batch, self.role, now, stats);
         }
-        (self.txn_latencies).on_applied(core.last_zxid(), self.role, now, stats);
-        (self.phase_timer).record_change_counts(core.change_counts(), &stats.phases);
+        self.txn_latencies
+            .on_applied(core.last_zxid(), self.role, now, stats);
+        self.phase_timer
+            .record_change_counts(core.change_counts(), &stats.phases);
         let now_ms = to_millis(self.server.clock.elapsed());
         self.phase_timer.finish_iteration(now_ms, &stats.phases);
     }

@@ -32,7 +32,10 @@ pub(crate) struct ListWriter<'a> {
 
 impl<'a> ListWriter<'a> {
     pub(crate) fn new(server: &'a ServerContext) -> Self {
-        let free = (server.memory.limit_bytes()).saturating_sub(server.memory.used_bytes());
+        let free = server
+            .memory
+            .limit_bytes()
+            .saturating_sub(server.memory.used_bytes());
         Self {
             server,
             text: Vec::new(),
@@ -130,7 +133,8 @@ impl<'a> ListWriter<'a> {
 impl io::Write for ListWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         // The allocator keeps the smaller buffers that the text has outgrown for a while.
-        (self.charge(3 * bytes.len())).or(Err(io::ErrorKind::OutOfMemory))?;
+        self.charge(3 * bytes.len())
+            .or(Err(io::ErrorKind::OutOfMemory))?;
         self.text.write(bytes)
     }
 

@@ -134,7 +134,11 @@ impl ServerInstance {
         if server.config.admin.is_enabled {
             metrics.spawn(metrics::recent::sample_forever(Arc::clone(&server)));
         }
-        let audit = (server.config.core.is_audited).then(|| AuditLog::start(&server));
+        let audit = server
+            .config
+            .core
+            .is_audited
+            .then(|| AuditLog::start(&server));
         let what = "cannot start the thread of the audit log";
         let audit = audit
             .transpose()

@@ -139,7 +139,8 @@ impl AuditBacklog {
     }
 
     fn note_progress(&self) {
-        (self.progress_ms).store(to_millis(self.server.clock.elapsed()), Relaxed);
+        self.progress_ms
+            .store(to_millis(self.server.clock.elapsed()), Relaxed);
     }
 
     fn is_stalled(&self) -> bool {

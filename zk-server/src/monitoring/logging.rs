@@ -189,8 +189,10 @@ impl LineQueue {
         let mut state = self.lock();
         while !is_done(&state) && !state.is_stalled {
             let timeout = state.stall_timeout.unwrap_or(Duration::MAX);
-            let (woken, wait) =
-                (self.line_written.wait_timeout(state, timeout)).expect(NOT_POISONED);
+            let (woken, wait) = self
+                .line_written
+                .wait_timeout(state, timeout)
+                .expect(NOT_POISONED);
             state = woken;
             state.is_stalled |= wait.timed_out();
         }
@@ -201,7 +203,9 @@ impl LineQueue {
     fn write_lines(&self, mut output: impl Write) {
         let mut reported_drops = 0;
         loop {
-            let waited = (self.line_added).wait_while(self.lock(), |state| state.lines.is_empty());
+            let waited = self
+                .line_added
+                .wait_while(self.lock(), |state| state.lines.is_empty());
             let next = waited.expect(NOT_POISONED).lines.pop_front();
             let (kind, line) = next.expect("the wait ends when there is a line");
             // Standard error may be closed, and there is no other place to report that.
@@ -274,7 +278,9 @@ mod tests {
     fn log_on_thread(log: &LogWriter, name: &str, emit: fn()) -> JoinHandle<()> {
         let lines = tracing_subscriber::fmt().with_writer(log.clone()).finish();
         let thread = thread::Builder::new().name(name.to_owned());
-        (thread.spawn(move || tracing::subscriber::with_default(lines, emit))).unwrap()
+        thread
+            .spawn(move || tracing::subscriber::with_default(lines, emit))
+            .unwrap()
     }
 
     /// Returns when the audit lines have filled their part of the queue.

@@ -282,7 +282,11 @@ impl ConnectionTask {
             requests: VecDeque::new(),
             request_bytes: 0,
             charged_bytes: 0,
-            identity_bytes: (handle.tls_subject.get().into_iter().flatten())
+            identity_bytes: handle
+                .tls_subject
+                .get()
+                .into_iter()
+                .flatten()
                 .map(String::len)
                 .sum(),
             reply_bytes: 0,
@@ -397,7 +401,8 @@ impl ConnectionTask {
         let decoded = self.server.blocking_worker.run(decode).await;
         let incoming = decoded.map_err(DisconnectReason::NoHeader)?;
         self.record_request(frame_bytes, &incoming, self.now_ms());
-        (self.handle).count_received(&self.server.stats, 1, 4 + frame_bytes);
+        self.handle
+            .count_received(&self.server.stats, 1, 4 + frame_bytes);
         self.send_requests(vec![incoming]).await
     }
 
@@ -411,8 +416,11 @@ impl ConnectionTask {
                 .iter()
                 .any(|request| request.header.op == OpCode::SASL)
         {
-            Box::pin((self.login).check_tokens(&mut requests, login, &self.handle, &self.server))
-                .await;
+            Box::pin(
+                self.login
+                    .check_tokens(&mut requests, login, &self.handle, &self.server),
+            )
+            .await;
         }
         let is_snapshot = |incoming: &IncomingRequest| incoming.header.op == OpCode::SNAPSHOT;
         if requests.iter().any(is_snapshot) {
@@ -641,7 +649,8 @@ impl ConnectionTask {
             return Poll::Ready(Err(DisconnectReason::ByClient));
         }
         if self.output.is_empty() {
-            (self.handle).release(std::mem::take(&mut self.reply_bytes), &self.server.memory);
+            self.handle
+                .release(std::mem::take(&mut self.reply_bytes), &self.server.memory);
             SPARE_OUTPUT.set(Some(std::mem::take(&mut self.output)));
         }
         Poll::Ready(Ok(written))

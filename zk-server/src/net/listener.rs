@@ -198,7 +198,9 @@ pub(crate) async fn admit_connection(
         if matches!(refusal, ConnectionLimitError::OpenFiles(_)) {
             // A copy of the socket gets the number that has become free.
             let copy = SockRef::from(&stream).try_clone();
-            stream = (copy.and_then(|copy| TcpStream::from_std(copy.into()))).unwrap_or(stream);
+            stream = copy
+                .and_then(|copy| TcpStream::from_std(copy.into()))
+                .unwrap_or(stream);
         }
     };
     if let Err(error) = set_options(&stream, server.config.client_port.has_keep_alive) {

@@ -54,7 +54,10 @@ pub(crate) async fn find_standalone_voter(
     // The start has loaded these stores a moment ago.
     let tls = secure.and_then(|_| TlsContext::load(own.tls.for_accepting()).ok());
     let default_port = secure.map_or(own.port, |secure| secure.port);
-    let others = (membership.ensemble.participants()).filter(|&(id, _)| id != membership.id);
+    let others = membership
+        .ensemble
+        .participants()
+        .filter(|&(id, _)| id != membership.id);
     let probes = others.map(async |(id, server)| {
         let in_line = server.reachable_client_address();
         let Address { host, port } =

@@ -462,7 +462,8 @@ impl PeerContext {
     /// Runs a task until it ends or the server stops.
     fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
-        (self.tasks).spawn(async move { stop.run_until_cancelled(task).await });
+        self.tasks
+            .spawn(async move { stop.run_until_cancelled(task).await });
     }
 
     /// Closes all links and all ports for other servers.

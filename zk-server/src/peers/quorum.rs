@@ -178,7 +178,7 @@ async fn serve_accepted(
     let link = QuorumLink(peers.next_link_id());
     let learner = LearnerStats::register(&peers.stats, peers.clock, link, peer, member);
     let outgoing = Arc::new(SendQueue::new(peers.queue_bytes_max).with_learner_stats(learner));
-    (outgoing.traffic).count_received(introduced.to_bytes().len());
+    outgoing.traffic.count_received(introduced.to_bytes().len());
     let to_loop = &peers.to_loop;
     let accepted = QuorumEvent::Accepted {
         link,
@@ -603,7 +603,9 @@ async fn write_packets(
     packets: &mut VecDeque<Bytes>,
     socket: &mut WriteHalf<'_>,
 ) -> io::Result<()> {
-    (outgoing.traffic).count_sent(packets.iter().map(Bytes::len).sum());
+    outgoing
+        .traffic
+        .count_sent(packets.iter().map(Bytes::len).sum());
     while !packets.is_empty() {
         let first = packets.iter().take(SLICES_PER_WRITE);
         let slices: Vec<_> = first.map(|packet| IoSlice::new(packet)).collect();

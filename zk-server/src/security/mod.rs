@@ -108,7 +108,9 @@ impl Security {
     ) -> Result<PortTls, ConfigError> {
         let has_trust_store = files.trust_store.is_some();
         let context = self.load_context(prefix, files, client_auth == ClientAuth::Need)?;
-        (context.check_key_type()).map_err(|error| invalid(prefix, error))?;
+        context
+            .check_key_type()
+            .map_err(|error| invalid(prefix, error))?;
         Ok(PortTls {
             context,
             client_auth: if has_trust_store {
@@ -154,11 +156,10 @@ impl Security {
 
     /// When the first certificate or revocation list expires, in seconds since the Unix epoch.
     pub(crate) fn first_expiry_s(&self) -> Option<i64> {
-        (self
-            .contexts
+        self.contexts
             .iter()
-            .filter_map(|(_, context)| context.first_expiry_s()))
-        .min()
+            .filter_map(|(_, context)| context.first_expiry_s())
+            .min()
     }
 
     /// Compares the contents of the stores regularly. Kubernetes replaces them by a change of a
@@ -222,7 +223,11 @@ fn check_logins(sasl: &SaslConfig) -> Result<(), ConfigError> {
             "required logins of servers need a login to check them",
         ));
     }
-    let servers = (sasl.clients.iter().chain(&sasl.peers)).map(ServerLogin::check);
+    let servers = sasl
+        .clients
+        .iter()
+        .chain(&sasl.peers)
+        .map(ServerLogin::check);
     let mut checks = servers.chain(sasl.own_login.iter().map(ClientLogin::check));
     checks.try_for_each(|result| result.map_err(|error| invalid("the JAAS file", error)))
 }

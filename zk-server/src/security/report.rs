@@ -33,7 +33,10 @@ pub fn describe_security(config: &Config) -> Result<Vec<String>, ConfigError> {
                 &trusted,
             ));
         }
-        if (context.first_list_expiry_s()).is_some_and(|end_s| end_s < wall_ms() / 1000) {
+        if context
+            .first_list_expiry_s()
+            .is_some_and(|end_s| end_s < wall_ms() / 1000)
+        {
             lines.push(format!(
                 "warning: {prefix}.crl.location: a revocation list has expired: without a current \
                  list, the server refuses all certificates of that CA"

@@ -157,7 +157,10 @@ impl LearnerStats {
 
     /// Records the age of a transaction that the learner has acknowledged.
     pub(crate) fn on_acked(&self, age_ms: u64) {
-        (self.stats.quorum.ack_latency).add_many(&self.metric_key, age_ms, 1);
+        self.stats
+            .quorum
+            .ack_latency
+            .add_many(&self.metric_key, age_ms, 1);
     }
 
     /// Counts packets that the loop adds to the queue.
@@ -175,7 +178,10 @@ impl LearnerStats {
             traffic.waiting += waiting;
             traffic.queued_packets().count
         };
-        (self.stats.quorum.learner_queue_size).add_many(&self.metric_key, queued, 1);
+        self.stats
+            .quorum
+            .learner_queue_size
+            .add_many(&self.metric_key, queued, 1);
     }
 
     /// Records that the task of the link has taken all posted packets.
@@ -195,7 +201,10 @@ impl LearnerStats {
         };
         if let Some(posted_ms) = written.posted_ms {
             let queued_ms = to_millis(self.clock.elapsed()).saturating_sub(posted_ms);
-            (self.stats.quorum.learner_queue_time).add_many(&self.metric_key, queued_ms, 1);
+            self.stats
+                .quorum
+                .learner_queue_time
+                .add_many(&self.metric_key, queued_ms, 1);
         }
     }
 

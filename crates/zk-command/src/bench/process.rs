@@ -46,10 +46,14 @@ impl ProcessUsage {
             Self {
                 cpu: sum.cpu + usage.cpu,
                 rss_bytes: sum.rss_bytes + usage.rss_bytes,
-                pss_bytes: (sum.pss_bytes.zip(usage.pss_bytes)).map(|(sum, bytes)| sum + bytes),
+                pss_bytes: sum
+                    .pss_bytes
+                    .zip(usage.pss_bytes)
+                    .map(|(sum, bytes)| sum + bytes),
             }
         };
-        (pids.iter()).try_fold(None, |sum, pid| Ok(Some(add(sum, Self::of_process(*pid)?))))
+        pids.iter()
+            .try_fold(None, |sum, pid| Ok(Some(add(sum, Self::of_process(*pid)?))))
     }
 
     /// The usage of this process.

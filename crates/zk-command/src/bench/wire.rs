@@ -43,7 +43,9 @@ impl BenchConnection {
                 .secure(TcpStream::connect(server).await?, host)
                 .await
         };
-        let stream = (connecting.await).with_context(|| format!("cannot connect to {server}"))?;
+        let stream = connecting
+            .await
+            .with_context(|| format!("cannot connect to {server}"))?;
         let mut connection = Self {
             stream,
             codec: ClientCodec::default(),

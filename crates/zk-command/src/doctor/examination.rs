@@ -208,7 +208,9 @@ async fn read_clock_offsets(
     access: &EnsembleAccess,
     survey: &EnsembleSurvey,
 ) -> BTreeMap<String, SurveyResult<i64>> {
-    let readings = (survey.servers.iter())
+    let readings = survey
+        .servers
+        .iter()
         .map(async |server| (server.name(), read_clock_offset(access, server).await));
     join_all(readings).await.into_iter().collect()
 }
@@ -226,7 +228,9 @@ async fn read_clock_offset(access: &EnsembleAccess, server: &ServerSurvey) -> Su
 
 async fn search_tree(access: &EnsembleAccess, survey: &EnsembleSurvey) -> SurveyResult<TreeSearch> {
     // The walk causes load, which a follower bears better than the leader.
-    let mut servers = (survey.servers_in(ServerMode::Follower)).chain(survey.writable_servers());
+    let mut servers = survey
+        .servers_in(ServerMode::Follower)
+        .chain(survey.writable_servers());
     let server = servers.next().ok_or(UnknownReason::NotServing)?;
     let zk = access.open_session(&server.target.address).await?;
     let search = walk_tree(&zk, Instant::now() + SEARCH_TIME_MAX).await;

@@ -60,7 +60,9 @@ pub(crate) async fn run(options: &GlobalOptions) -> Result<u8> {
 
 impl DoctorReport {
     fn with_severity(&self, severity: FindingSeverity) -> impl Iterator<Item = &CheckFinding> {
-        (self.findings.iter()).filter(move |finding| finding.severity == severity)
+        self.findings
+            .iter()
+            .filter(move |finding| finding.severity == severity)
     }
 
     /// Writes one line for all checks that were skipped for the same cause.
@@ -95,7 +97,8 @@ impl Printable for DoctorReport {
         if !self.passed.is_empty() {
             writeln!(out, "passed: {}\n", self.passed.join(", "))?;
         }
-        let mut skipped: Vec<_> = (self.with_severity(FindingSeverity::Skipped))
+        let mut skipped: Vec<_> = self
+            .with_severity(FindingSeverity::Skipped)
             .map(|finding| finding.check)
             .collect();
         skipped.dedup();

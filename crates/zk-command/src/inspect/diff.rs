@@ -48,7 +48,9 @@ impl SnapshotDiffArgs {
 pub(crate) fn print(args: &SnapshotDiffArgs, out: Printer) -> Result {
     let (old, new) = (read_tree_summary(&args.old)?, read_tree_summary(&args.new)?);
     let added_paths = new.keys().filter(|path| !old.contains_key(*path));
-    let mut differences: Vec<_> = (old.keys().chain(added_paths))
+    let mut differences: Vec<_> = old
+        .keys()
+        .chain(added_paths)
         .filter_map(|path| NodeDifference::between(path, old.get(path), new.get(path)))
         .collect();
     differences.sort_by(|a, b| a.path.split('/').cmp(b.path.split('/')));

@@ -107,6 +107,8 @@ impl Record for ListWithData {
         self.stat.encode(out);
         out.put_records(&self.stats);
         out.put_length(self.data.len());
-        (self.data.iter()).for_each(|data| out.put_shared_buffer(Some(data)));
+        self.data
+            .iter()
+            .for_each(|data| out.put_shared_buffer(Some(data)));
     }
 }

@@ -94,7 +94,10 @@ impl KerberosClient {
             return Ok(answer.map_or_else(Vec::new, |answer| answer.to_vec()));
         }
         let offer = self.context.unwrap(token)?;
-        if (offer.first()).is_none_or(|layers| layers & NO_SECURITY_LAYER == 0) {
+        if offer
+            .first()
+            .is_none_or(|layers| layers & NO_SECURITY_LAYER == 0)
+        {
             return Err(SaslError::new("the server requires a SASL security layer"));
         }
         self.is_complete = true;

@@ -381,7 +381,7 @@ impl AccessPolicy {
 
 /// Any name without `@`, or `name[/host]@REALM` (`KerberosName`).
 fn is_valid_sasl_id(id: &str) -> bool {
-    (id.split_once('@'))
+    id.split_once('@')
         .is_none_or(|(owner, realm)| owner.matches('/').count() <= 1 && !realm.contains(['/', '@']))
 }
 

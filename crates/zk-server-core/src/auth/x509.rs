@@ -13,8 +13,10 @@ pub(super) fn is_valid(id: &str) -> bool {
         is_quoted ^= is_plain && character == '"';
         is_plain && !is_quoted && matches!(character, ',' | ';' | '+')
     };
-    let is_part =
-        |part: &str| (part.split_once('=')).is_some_and(|(key, _)| is_attribute(key.trim()));
+    let is_part = |part: &str| {
+        part.split_once('=')
+            .is_some_and(|(key, _)| is_attribute(key.trim()))
+    };
     id.is_empty() || id.split(is_separator).all(is_part) && !is_escaped && !is_quoted
 }
 

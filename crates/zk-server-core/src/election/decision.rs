@@ -98,8 +98,11 @@ impl Election {
             return waited;
         }
         let own = self.own_ballot(*proposal);
-        let has_voted =
-            |id| (self.peers.last_ballot(id)).is_some_and(|peer| peer.has_vote_of(&own));
+        let has_voted = |id| {
+            self.peers
+                .last_ballot(id)
+                .is_some_and(|peer| peer.has_vote_of(&own))
+        };
         let voters = membership.election_quorums().voters().iter().copied();
         let missing =
             voters.filter(|&id| id != own.sender && !has_voted(id) && !self.is_excluded(id));

@@ -508,8 +508,10 @@ impl<M: Clone> ElectionLinks<M> {
 
     /// Closes the oldest link to a non-voter. Returns false if there is none.
     fn evict_non_voter(&mut self) -> bool {
-        let non_voters =
-            (self.peers.iter()).filter(|(_, peer)| !peer.is_member && peer.dials_in_progress == 0);
+        let non_voters = self
+            .peers
+            .iter()
+            .filter(|(_, peer)| !peer.is_member && peer.dials_in_progress == 0);
         let links = non_voters.filter_map(|(&id, peer)| Some((peer.link.as_ref()?, id)));
         let oldest = links.map(|(link, id)| (link.opened_at, link.id, id)).min();
         let Some((_, link, peer)) = oldest else {

@@ -101,7 +101,8 @@ impl ElectionPeers {
 
     /// Forgets the non-voters without a notification, such as the voters of an earlier membership.
     pub(super) fn remove_silent_non_voters(&mut self, voters: &BTreeSet<ServerId>) {
-        (self.by_id).retain(|id, peer| voters.contains(id) || peer.last_ballot.is_some());
+        self.by_id
+            .retain(|id, peer| voters.contains(id) || peer.last_ballot.is_some());
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (ServerId, &ElectionPeer)> {

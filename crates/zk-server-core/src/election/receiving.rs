@@ -93,7 +93,8 @@ impl Election {
             peer.answered_at = None;
             let is_ahead = |received: &Ballot| peer.is_linked && received.round >= round;
             let is_recent = peer.received_at >= oldest;
-            peer.last_ballot = (peer.last_ballot)
+            peer.last_ballot = peer
+                .last_ballot
                 .filter(|received| received.is_looking() && (is_recent || is_ahead(received)));
             if quorums.is_voter(id) {
                 kept.extend(peer.last_ballot);
@@ -185,7 +186,9 @@ impl Election {
             return false;
         };
         let rules = self.eligibility_rules(membership);
-        let is_ignored = (rules.check(received)).is_err_and(|reason| !reason.has_valid_round());
+        let is_ignored = rules
+            .check(received)
+            .is_err_and(|reason| !reason.has_valid_round());
         // Other servers do not adopt the round of a server that votes for nobody. So while this
         // server votes for nobody, it adopts their round, even an earlier one.
         let is_behind = received.round < self.round && looking.proposal != Vote::NONE;

@@ -62,7 +62,7 @@ impl RecentTxns {
 
     /// The record of this transaction, if it is still in memory.
     pub(crate) fn get(&self, zxid: Zxid) -> Option<&Bytes> {
-        let at = (self.txns).binary_search_by_key(&zxid, |&(zxid, _)| zxid);
+        let at = self.txns.binary_search_by_key(&zxid, |&(zxid, _)| zxid);
         Some(&self.txns.get(at.ok()?)?.1)
     }
 

@@ -89,7 +89,9 @@ impl KnownMemberships {
 
     /// The active, the proposed and the announced membership.
     pub fn all(&self) -> impl Iterator<Item = &EnsembleConfig> {
-        (once(&self.active).chain(&self.proposed)).chain(&self.announced)
+        once(&self.active)
+            .chain(&self.proposed)
+            .chain(&self.announced)
     }
 
     /// Whether a history whose last membership is `config` comes from other machines: a newer
@@ -230,7 +232,9 @@ impl MembershipState {
     /// Whether the server is a member of the active membership or of the proposed one.
     pub(crate) fn is_member(&self, id: ServerId) -> bool {
         let memberships = [self.active(), self.latest()];
-        (memberships.iter()).any(|membership| membership.servers().contains_key(&id))
+        memberships
+            .iter()
+            .any(|membership| membership.servers().contains_key(&id))
     }
 
     /// The quorums of the active membership and of the proposed one.

@@ -200,7 +200,8 @@ fn matches_stat(expected: &Stat, stat: &Stat) -> bool {
         let longs = [stat.ctime, stat.mtime, stat.ephemeral_owner];
         zxids.into_iter().chain(ints.map(i64::from)).chain(longs)
     };
-    (fields(expected).zip(fields(stat)))
+    fields(expected)
+        .zip(fields(stat))
         .all(|(expected, found)| expected == -1 || expected == found)
 }
 

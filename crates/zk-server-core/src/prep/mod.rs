@@ -401,7 +401,8 @@ impl PrepProcessor {
                 self.growth
                     .record(bytes, GrowthKind::of(self.ephemeral_owner(&node), false));
                 let when = (zxid, context.time_ms);
-                (self.outstanding).set_data(when, &path, node, data.as_ref(), version);
+                self.outstanding
+                    .set_data(when, &path, node, data.as_ref(), version);
                 let content = data.as_deref().unwrap_or_default();
                 self.quotas
                     .record_change(context.tree, zxid, &path, (0, bytes), Some(content));

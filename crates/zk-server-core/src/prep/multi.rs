@@ -110,8 +110,11 @@ impl PrepProcessor {
         Some(match op {
             _ if multi.has_failed => Err(ErrorCode::RUNTIME_INCONSISTENCY),
             MultiOp::Extended(op) => {
-                let bytes_left =
-                    (self.config.limits.txn_bytes_max).saturating_sub(multi.record_bytes);
+                let bytes_left = self
+                    .config
+                    .limits
+                    .txn_bytes_max
+                    .saturating_sub(multi.record_bytes);
                 let expansion = self.expand(context, *op, bytes_left);
                 expansion.map(|expansion| match expansion {
                     Expansion::Part(part) => Some(part),
@@ -121,7 +124,8 @@ impl PrepProcessor {
                     }
                 })
             }
-            op => (self.prepare_op(context, self.last_zxid.next(), with_op_code_from_flags(op)))
+            op => self
+                .prepare_op(context, self.last_zxid.next(), with_op_code_from_flags(op))
                 .map(Some),
         })
     }

@@ -326,8 +326,9 @@ impl OutstandingChanges {
                 return true;
             };
             steps += lookup_steps(&queued.path);
-            if let Ok(entry) =
-                (self.changes).find_entry(queued.hash, |newest| queued.has_same_path(newest))
+            if let Ok(entry) = self
+                .changes
+                .find_entry(queued.hash, |newest| queued.has_same_path(newest))
                 && entry.get().change.zxid == queued.zxid
             {
                 entry.remove();
@@ -354,8 +355,9 @@ impl OutstandingChanges {
         self.digest = self.undo.digest;
         while let Some(replaced) = self.undo.replaced.pop() {
             let queued = self.queue.pop_back().expect("each change is queued");
-            let entry =
-                (self.changes).find_entry(queued.hash, |newest| queued.has_same_path(newest));
+            let entry = self
+                .changes
+                .find_entry(queued.hash, |newest| queued.has_same_path(newest));
             let entry = entry.expect("a change stays until its transaction is applied");
             match replaced {
                 Some(change) => entry.into_mut().change = change,

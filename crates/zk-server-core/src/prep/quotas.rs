@@ -182,7 +182,10 @@ impl OutstandingQuotas {
                 return true;
             };
             if let QuotaChange::LimitsWritten(quota) = &change
-                && (self.limits.get(quota)).is_some_and(|newest| newest.zxid == at)
+                && self
+                    .limits
+                    .get(quota)
+                    .is_some_and(|newest| newest.zxid == at)
             {
                 self.limits.remove(quota);
             }

@@ -173,7 +173,10 @@ impl Replica {
         let Some(session) = self.sessions.slot_of(header.session) else {
             return;
         };
-        let mut asked = (self.sessions.get_mut(session)).take_answered(header.cxid, header.zxid);
+        let mut asked = self
+            .sessions
+            .get_mut(session)
+            .take_answered(header.cxid, header.zxid);
         let audited = asked.as_mut().and_then(|asked| asked.audited.take());
         self.effects.extend(audited.map(Effect::Audit));
         if let Some(slot) = self.sessions.get(session).conn {

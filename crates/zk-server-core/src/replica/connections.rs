@@ -185,7 +185,7 @@ impl ConnectionTable {
 
     /// The slots of all connections, in the order of [`ConnId`].
     pub(crate) fn slots(&self) -> Vec<ConnSlot> {
-        let mut slots: Vec<_> = (self.by_id.iter()).map(|(&id, &slot)| (id, slot)).collect();
+        let mut slots: Vec<_> = self.by_id.iter().map(|(&id, &slot)| (id, slot)).collect();
         slots.sort_unstable();
         slots.into_iter().map(|(_, slot)| slot).collect()
     }

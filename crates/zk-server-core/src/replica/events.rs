@@ -135,7 +135,8 @@ impl Replica {
             self.events.lists.entry(*list).or_default().push(index);
         }
         let watches = lists.iter().map(|(_, watches)| watches).sum();
-        (self.effects).push(Effect::WatchesTriggered { event, watches });
+        self.effects
+            .push(Effect::WatchesTriggered { event, watches });
     }
 
     /// Gives cursors to the watchers of the next lists, for about one chunk of steps. Returns the
@@ -237,7 +238,10 @@ impl Replica {
         event: &NumberedEvent,
     ) -> bool {
         let conn = self.conns.get_mut(slot);
-        let may_read = || (self.policy).authorize(&conn.identities, &event.acl, Perms::READ);
+        let may_read = || {
+            self.policy
+                .authorize(&conn.identities, &event.acl, Perms::READ)
+        };
         let Some(may_read) = self.watches.trigger(slot, list, may_read) else {
             return false;
         };

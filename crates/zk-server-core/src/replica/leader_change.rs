@@ -122,7 +122,7 @@ impl Replica {
     /// made the transaction after it had received them, so it follows every earlier commit.
     pub(super) fn answer_syncs_before(&mut self, header: &TxnHeader) {
         while let Some(session) = self.sessions.slot_of(header.session)
-            && let Some((xid, path)) = (self.sessions.get(session)).sync_before(header)
+            && let Some((xid, path)) = self.sessions.get(session).sync_before(header)
         {
             self.answer_sync(header.session, xid, path);
         }

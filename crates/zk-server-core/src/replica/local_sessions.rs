@@ -37,7 +37,8 @@ impl Replica {
             .take_handshake(id)
             .expect("the client's connection waits for it");
         let granted = self.conns.get(slot).session_timeout;
-        (self.local_tracker).track(id, granted, Some(SessionOwner::ThisServer), now.monotonic);
+        self.local_tracker
+            .track(id, granted, Some(SessionOwner::ThisServer), now.monotonic);
         self.attach_session(slot, session);
     }
 
@@ -69,7 +70,9 @@ impl Replica {
 
     /// The time at which [`expire_local_sessions`](Self::expire_local_sessions) is due.
     pub(crate) fn next_local_expiry(&self) -> Option<Duration> {
-        (self.local_tracker.next_deadline()).filter(|_| !self.is_shutting_down)
+        self.local_tracker
+            .next_deadline()
+            .filter(|_| !self.is_shutting_down)
     }
 
     /// Ends the local sessions whose timeout is over.

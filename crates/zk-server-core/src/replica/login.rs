@@ -42,7 +42,7 @@ impl Replica {
         };
         if let AuthError::Limit(limit) = refusal {
             let session = conn.session;
-            (self.effects).push(Effect::LimitReached { limit, session });
+            self.effects.push(Effect::LimitReached { limit, session });
         }
         self.counters.auth_failed += 1;
         let reason = CloseReason::AuthFailed {

@@ -100,7 +100,9 @@ impl Replica {
 
     /// The last transaction that clients can see.
     pub(crate) fn visible_zxid(&self) -> Zxid {
-        (self.long_txn.as_ref()).map_or(self.tree.last_zxid(), |partial| partial.previous_zxid)
+        self.long_txn
+            .as_ref()
+            .map_or(self.tree.last_zxid(), |partial| partial.previous_zxid)
     }
 
     /// Does the next chunk of the long transaction. Returns the transaction after its last chunk.

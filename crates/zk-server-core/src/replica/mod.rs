@@ -256,7 +256,8 @@ impl Replica {
     /// The session of an accepted connection.
     fn session_of(&self, slot: ConnSlot) -> &OpenSession {
         let session = self.conns.get(slot).session_slot;
-        (self.sessions).get(session.expect("only accepted connections send requests"))
+        self.sessions
+            .get(session.expect("only accepted connections send requests"))
     }
 
     /// Closes a connection. Requests that still arrive on it are ignored.

@@ -24,7 +24,8 @@ use crate::{AuditedWrite, CloseReason, Effect, IncomingRequest, Limit, PreparedA
 impl Replica {
     /// Whether the server still accepts requests from the connection.
     pub(crate) fn accepts_requests(&self, slot: ConnSlot) -> bool {
-        (self.conns.try_get(slot))
+        self.conns
+            .try_get(slot)
             .is_some_and(|conn| conn.session_slot.is_some() && !conn.is_closing)
     }
 

@@ -115,7 +115,8 @@ impl Replica {
             }
             let start = self.steps_done();
             if conn.queue.paused_request.is_some() {
-                (self.resume_begun_work(slot)).expect("no transaction is partly applied");
+                self.resume_begun_work(slot)
+                    .expect("no transaction is partly applied");
             } else {
                 self.serve_due_request(slot);
             }
@@ -133,7 +134,10 @@ impl Replica {
         let end = self.scheduler.txn_steps_end() + FORCED_STEPS_MAX;
         while let queue = &self.conns.get(slot).queue
             && queue.paused_request.is_none()
-            && (queue.outputs.peek()).is_some_and(|output| output.zxid() <= self.visible_zxid())
+            && queue
+                .outputs
+                .peek()
+                .is_some_and(|output| output.zxid() <= self.visible_zxid())
             && self.steps_done() < end
         {
             self.send_next_output(slot);

@@ -427,7 +427,7 @@ impl WatchTable {
             }
         }
         if is_of_data && self.recursive_count > 0 && path != "/" {
-            (self.watched_ancestors(path))
+            self.watched_ancestors(path)
                 .for_each(|number| add(number, WatchListKind::Data, true));
         }
         lists
@@ -439,7 +439,8 @@ impl WatchTable {
         let entries = watched
             .into_iter()
             .flat_map(|watched| watched.entries(id.kind));
-        (entries.filter(|entry| id.matches(entry.modes)))
+        entries
+            .filter(|entry| id.matches(entry.modes))
             .filter_map(|entry| self.watchers.get(entry.watcher).slot)
             .collect()
     }

@@ -326,7 +326,9 @@ impl QuorumPeer {
         self.election.on_tick(&self.state.membership, now.monotonic);
         let is_late = |_: &QuorumLink, early: &mut EarlyLearner| early.deadline <= now.monotonic;
         for (link, _) in self.early_learners.extract_if(.., is_late) {
-            (replica.effects).push(Effect::Quorum(QuorumEffect::Close(link)));
+            replica
+                .effects
+                .push(Effect::Quorum(QuorumEffect::Close(link)));
         }
         let pre_vote = self.check_pre_vote();
         let ctx = &mut RoleContext::new(&mut self.state, replica, now);
@@ -520,7 +522,7 @@ impl QuorumPeer {
         vote: &Notification,
         now: InputTime,
     ) {
-        (self.state).record_server_kind(from, vote.history.is_some());
+        self.state.record_server_kind(from, vote.history.is_some());
         // An empty server may have helped its present leader to begin the history.
         let has_same_leader =
             vote.state != ServerState::Looking && self.leader() == Some(vote.leader);
@@ -640,7 +642,9 @@ impl QuorumPeer {
     fn accept_early_learners(&mut self, replica: &mut Replica, now: InputTime) {
         for (link, EarlyLearner { packets, .. }) in core::mem::take(&mut self.early_learners) {
             let MemberRole::Leading(leader) = &mut self.role else {
-                (replica.effects).push(Effect::Quorum(QuorumEffect::Close(link)));
+                replica
+                    .effects
+                    .push(Effect::Quorum(QuorumEffect::Close(link)));
                 continue;
             };
             let ctx = &mut RoleContext::new(&mut self.state, replica, now);
@@ -711,7 +715,9 @@ impl QuorumPeer {
                 | LeaveReason::LeaderEpochBehindData { .. }
                 | LeaveReason::LeaderAbandoned
         );
-        (replica.effects).push(Effect::Quorum(QuorumEffect::RoleLeft(reason)));
+        replica
+            .effects
+            .push(Effect::Quorum(QuorumEffect::RoleLeft(reason)));
         let unapplied =
             match core::mem::replace(&mut self.role, MemberRole::Looking(LookingRole::default())) {
                 MemberRole::AwaitingDisk { .. } => VecDeque::new(),
@@ -850,5 +856,7 @@ fn halt(replica: &mut Replica, conflict: HistoryConflict) {
 }
 
 fn report_state(replica: &mut Replica, state: ServerState) {
-    (replica.effects).push(Effect::Quorum(QuorumEffect::StateChanged(state)));
+    replica
+        .effects
+        .push(Effect::Quorum(QuorumEffect::StateChanged(state)));
 }

@@ -105,7 +105,8 @@ impl MemberSettings {
     /// it to hours. If it applied here, a leader with a hanging disk would block the ensemble for
     /// hours.
     pub(crate) fn answer_timeout(&self) -> Duration {
-        (self.init_timeout()).min(self.sync_timeout().max(ANSWER_TIMEOUT_MIN))
+        self.init_timeout()
+            .min(self.sync_timeout().max(ANSWER_TIMEOUT_MIN))
     }
 
     /// How long a learner may send nothing while it synchronizes.
@@ -198,7 +199,7 @@ impl MemberState {
         info.protocol_version >= PROTOCOL_VERSION
             && self.membership.accepts_learner_version(info.config_version)
             && info.server != self.id
-            && (info.history.as_ref()).is_none_or(|theirs| {
+            && info.history.as_ref().is_none_or(|theirs| {
                 self.own_history()
                     .conflict_with(info.server, theirs)
                     .is_none()
@@ -232,7 +233,9 @@ impl MemberState {
     /// run alone.
     pub(crate) fn forget_id_without_data(&mut self) {
         let has_no_data = self.flushed_zxid == Zxid::ZERO;
-        (self.history.tag).take_if(|tag| tag.stage == HistoryStage::Unreplicated && has_no_data);
+        self.history
+            .tag
+            .take_if(|tag| tag.stage == HistoryStage::Unreplicated && has_no_data);
     }
 
     /// Whether a leader's tag may replace this server's. A final id never changes, and never
@@ -269,7 +272,8 @@ impl MemberState {
 
     /// Whether no member is Apache's server, as far as votes and the leader's pings show.
     pub(crate) fn has_only_our_members(&self) -> bool {
-        (self.member_ids()).all(|id| id == self.id || self.our_members.contains(&id))
+        self.member_ids()
+            .all(|id| id == self.id || self.our_members.contains(&id))
     }
 
     /// Records the kind of server that has sent a vote. Only ours report a history.

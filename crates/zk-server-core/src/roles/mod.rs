@@ -53,7 +53,9 @@ impl RequestProcessor<'_> {
     /// Notes that the client of a global session is alive.
     pub(crate) fn touch_session(&mut self, conn: &ClientConnection, now: InputTime) {
         if let Some(sequencer) = self.sequencer() {
-            (sequencer.tracker).touch(conn.session, conn.session_timeout, now.monotonic);
+            sequencer
+                .tracker
+                .touch(conn.session, conn.session_timeout, now.monotonic);
         } else if let Self::Learner(learner, _) = self {
             learner.touch_session(conn.session, conn.session_timeout_ms());
         }

@@ -36,7 +36,8 @@ impl StandaloneRole {
         if self.sequencer.has_long_txn() {
             return;
         }
-        (self.sequencer).commit(replica, self.flushed_zxid, now, |_, _| {});
+        self.sequencer
+            .commit(replica, self.flushed_zxid, now, |_, _| {});
         replica.snapshot_if_due();
     }
 

@@ -144,7 +144,8 @@ pub(crate) fn forced_read_steps(request: &Request, tree: &Tree, session: Session
         Request::MultiRead(_) if request_steps(request) > super::TURN_STEPS => {
             super::FORCED_STEPS_MAX
         }
-        Request::MultiRead(ops) => (ops.iter())
+        Request::MultiRead(ops) => ops
+            .iter()
             .map(|op| match op {
                 ReadOp::GetData { path, watch: false } => data(path),
                 ReadOp::GetChildren { path, watch: false } => names(path),

@@ -237,7 +237,9 @@ impl TxnSequencer {
         if !self.tracker.is_open(session) {
             let is_local = match owner {
                 SessionOwner::ThisServer => replica.is_local_session(session),
-                SessionOwner::Learner(_) => (self.remote_sessions.as_ref())
+                SessionOwner::Learner(_) => self
+                    .remote_sessions
+                    .as_ref()
                     .is_some_and(|remote| remote.may_be_local(session)),
             };
             return if is_local {
@@ -292,7 +294,9 @@ impl TxnSequencer {
     /// connection during an election, and send its old writes to the next leader.
     pub(crate) fn record_resume(&mut self, session: SessionId, now: InputTime) {
         let code = ErrorCode::SESSION_MOVED;
-        let record = (self.prep).prepare_error(session, Xid::RESUME, now.wall_ms, code);
+        let record = self
+            .prep
+            .prepare_error(session, Xid::RESUME, now.wall_ms, code);
         self.enqueue_txn(record);
     }
 
@@ -312,7 +316,8 @@ impl TxnSequencer {
             .owner(session)
             .is_none_or(|known| known == owner);
         if is_current && self.tracker.is_open(session) {
-            (self.disconnect_tracker).track(session, timeout, None, now.monotonic);
+            self.disconnect_tracker
+                .track(session, timeout, None, now.monotonic);
         }
     }
 
@@ -477,10 +482,17 @@ impl TxnSequencer {
     ) {
         let Requester { session, xid, .. } = from;
         let granted = timeout_from_ms(timeout_ms);
-        (self.tracker).track(session, granted, Some(from.session_owner()), now.monotonic);
-        let prepared = (self.prep).prepare_create_session(session, xid, timeout_ms, now.wall_ms);
+        self.tracker
+            .track(session, granted, Some(from.session_owner()), now.monotonic);
+        let prepared = self
+            .prep
+            .prepare_create_session(session, xid, timeout_ms, now.wall_ms);
         self.enqueue_txn(prepared);
-        if (self.remote_sessions.as_ref()).is_some_and(|remote| !remote.may_upgrade(session)) {
+        if self
+            .remote_sessions
+            .as_ref()
+            .is_some_and(|remote| !remote.may_upgrade(session))
+        {
             self.close_session(replica, session, xid, now);
         }
     }
@@ -517,7 +529,10 @@ impl TxnSequencer {
                 xid,
                 time_ms,
             } = ending;
-            match (self.prep).prepare_close_session(&replica.tree, session, xid, time_ms) {
+            match self
+                .prep
+                .prepare_close_session(&replica.tree, session, xid, time_ms)
+            {
                 Some(prepared) => self.enqueue_txn(prepared),
                 None => self.long_txn = Some(LongTxnStage::ClosingSession),
             }
@@ -624,7 +639,7 @@ impl TxnSequencer {
             "cannot commit {zxid}: the newest transaction made is {}",
             self.last_zxid()
         );
-        while let Some(pending) = (self.unapplied).pop_front_if(|next| next.header.zxid <= zxid) {
+        while let Some(pending) = self.unapplied.pop_front_if(|next| next.header.zxid <= zxid) {
             on_commit(pending.header.zxid, &pending.record);
             if let Some(completed) = replica.apply(pending) {
                 self.on_applied(&completed, now);
@@ -656,7 +671,7 @@ impl TxnSequencer {
             // The client has waited for this transaction. Its whole timeout begins now.
             Txn::CreateSession { timeout_ms } => {
                 let granted = timeout_from_ms(timeout_ms);
-                (self.tracker).touch(header.session, granted, now.monotonic);
+                self.tracker.touch(header.session, granted, now.monotonic);
             }
             Txn::CloseSession { .. } => self.tracker.remove(header.session),
             _ => {}

@@ -87,7 +87,9 @@ impl Core {
     /// the server [has no tree](Self::has_tree).
     #[must_use]
     pub fn view_between_txns(&self) -> Option<SnapshotView> {
-        (self.replica.has_consistent_tree()).then(|| self.replica.snapshot_view())
+        self.replica
+            .has_consistent_tree()
+            .then(|| self.replica.snapshot_view())
     }
 
     fn administers_every_znode(&self, who: &Identities) -> bool {

@@ -154,7 +154,8 @@ impl Core {
     /// that.
     #[must_use]
     pub fn is_session_closing(&self, session: SessionId) -> bool {
-        (self.session_tracker()).is_some_and(|tracker| tracker.is_closing(session))
+        self.session_tracker()
+            .is_some_and(|tracker| tracker.is_closing(session))
     }
 
     /// The server's state in its ensemble; `None` if it is standalone.

@@ -114,7 +114,9 @@ impl OpenSession {
         };
         let mut requests = self.submitted.iter();
         let write = requests.find(|request| request.kind != RequestKind::Sync)?;
-        (write.is_answered_by(txn.cxid, txn.zxid)).then(|| (first.xid, path.clone()))
+        write
+            .is_answered_by(txn.cxid, txn.zxid)
+            .then(|| (first.xid, path.clone()))
     }
 
     /// Stores the request that was submitted last.
@@ -225,7 +227,8 @@ impl SessionTable {
 
     /// Whether the session is open and global.
     pub(crate) fn is_global(&self, id: SessionId) -> bool {
-        (self.slot_of(id)).is_some_and(|slot| self.get(slot).is_global)
+        self.slot_of(id)
+            .is_some_and(|slot| self.get(slot).is_global)
     }
 
     /// All sessions, in order of their ids.

@@ -127,7 +127,9 @@ impl SessionTracker {
 
     /// Whether the session is open and not about to end.
     pub(crate) fn is_open(&self, id: SessionId) -> bool {
-        (self.sessions.get(&id)).is_some_and(|session| !session.is_closing)
+        self.sessions
+            .get(&id)
+            .is_some_and(|session| !session.is_closing)
     }
 
     /// Whether the session is tracked, and its client has sent nothing since that began.
@@ -137,7 +139,9 @@ impl SessionTracker {
     }
 
     pub(crate) fn is_closing(&self, id: SessionId) -> bool {
-        (self.sessions.get(&id)).is_some_and(|session| session.is_closing)
+        self.sessions
+            .get(&id)
+            .is_some_and(|session| session.is_closing)
     }
 
     /// Notes the server to which the client has connected. Returns `false` if the session has

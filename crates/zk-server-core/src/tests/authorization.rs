@@ -218,7 +218,9 @@ fn check_all_operations(fixture: &mut AclFixture, case: &str, has: impl Fn(Perms
     let (read, write) = (has(Perms::READ), has(Perms::WRITE));
     let item = create_with_acl_request("/p/0000000000", "", fixture.acl.clone());
     _ = fixture.world.call(&fixture.admin, item);
-    (fixture.world).call_ok(&fixture.admin, set_data_request(NODE, ""));
+    fixture
+        .world
+        .call_ok(&fixture.admin, set_data_request(NODE, ""));
     for (request, is_allowed) in [
         (add_request(NODE, None), read && write),
         (

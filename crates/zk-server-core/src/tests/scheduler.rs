@@ -140,7 +140,7 @@ impl MeasuredWorld {
 
     fn flush(&mut self) -> bool {
         let flushed = self.appended.take().map(|zxid| Input::Flushed { zxid });
-        (flushed.map(|input| self.input(input))).is_some()
+        flushed.map(|input| self.input(input)).is_some()
     }
 
     fn run(&mut self) {
@@ -173,7 +173,8 @@ impl MeasuredWorld {
 
     fn outstanding_txns(&mut self) -> i64 {
         self.run_turns();
-        (self.appended).map_or(0, |zxid| zxid.0 - self.world.server.last_zxid().0)
+        self.appended
+            .map_or(0, |zxid| zxid.0 - self.world.server.last_zxid().0)
     }
 }
 
@@ -350,7 +351,11 @@ fn a_long_write_delays_only_its_own_address_until_a_busy_address_has_caught_up()
     }
     let start = measured.world.server.steps_done();
     measured.send(&reader, [exists_request("/quiet", false)]);
-    while (measured.replies.iter()).all(|(conn, _)| *conn != reader.conn) {
+    while measured
+        .replies
+        .iter()
+        .all(|(conn, _)| *conn != reader.conn)
+    {
         measured.turn();
     }
     // The server prepares the write, and gives the busy address as many steps.

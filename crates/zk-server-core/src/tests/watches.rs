@@ -527,7 +527,9 @@ fn reads_behind_a_long_read_do_not_see_a_later_write_of_their_session() {
     let (mut world, client, _) = StandaloneWorld::with_two_clients();
     world.call_ok(&client, create_request("/p"));
     let children = (0..3_000).map(|child| create_op(&alloc::format!("/p/{child}")));
-    (world.call(&client, Request::Multi(children.collect()))).unwrap();
+    world
+        .call(&client, Request::Multi(children.collect()))
+        .unwrap();
     world.take_effects();
     let first = world.send(&client, create_request("/a"));
     let list = world.send(&client, get_children_request("/p", false));

@@ -101,7 +101,8 @@ pub(super) struct AclLists<'a> {
 
 impl AclLists<'_> {
     pub(super) fn get(&self, id: AclId) -> &SharedAcl {
-        (id.slot()).map_or(&self.open_acl, |slot| self.lists.get(slot))
+        id.slot()
+            .map_or(&self.open_acl, |slot| self.lists.get(slot))
     }
 
     pub(super) fn to_view(&self) -> AclLists<'static> {

@@ -327,7 +327,8 @@ impl Tree {
                 if (1..=TTL_MS_MAX).contains(ttl_ms) {
                     let owner = EphemeralOwner::Ttl(*ttl_ms).to_raw();
                     let new = NewNode::new(path, data, acl, owner, *parent_cversion);
-                    (self.create(header, &new, collector)).inspect(|_| self.ttl_nodes_created += 1)
+                    self.create(header, &new, collector)
+                        .inspect(|_| self.ttl_nodes_created += 1)
                 } else {
                     Err(ErrorCode::BAD_ARGUMENTS)
                 }

@@ -209,7 +209,8 @@ impl Tree {
 
     #[inline]
     fn child(&self, parent: u32, name: impl AsRef<[u8]>) -> Option<u32> {
-        (self.child_index).find(self.nodes.pages(), parent, name.as_ref())
+        self.child_index
+            .find(self.nodes.pages(), parent, name.as_ref())
     }
 
     fn insert_root(&mut self, mut record: NodeRecord, acl: AclId) {

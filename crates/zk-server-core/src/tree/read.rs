@@ -128,7 +128,9 @@ impl Tree {
     }
 
     pub(crate) fn ephemeral_count_of(&self, session: SessionId) -> usize {
-        (self.ephemerals.get(&session)).map_or(0, |owned| owned.ids.len())
+        self.ephemerals
+            .get(&session)
+            .map_or(0, |owned| owned.ids.len())
     }
 
     /// The numbers of the session's ephemeral znodes, for [`NodeView::path`].
@@ -139,7 +141,9 @@ impl Tree {
 
     /// Length of the paths of the session's ephemeral znodes.
     pub(crate) fn ephemeral_path_bytes(&self, session: SessionId) -> usize {
-        (self.ephemerals.get(&session)).map_or(0, |owned| owned.path_bytes)
+        self.ephemerals
+            .get(&session)
+            .map_or(0, |owned| owned.path_bytes)
     }
 
     /// The first ephemeral znode of the session with the number `from` or a higher one, and its

@@ -175,7 +175,7 @@ impl FileCheck {
 
     /// Closes the open znodes whose paths have at least this length.
     fn close_znodes_from(&mut self, path_bytes: usize) -> Result<(), SinkError> {
-        while let Some(mut closed) = (self.ancestors).pop_if(|open| open.path_bytes >= path_bytes) {
+        while let Some(mut closed) = self.ancestors.pop_if(|open| open.path_bytes >= path_bytes) {
             self.hash_count -= closed.child_hashes.len();
             closed.check_duplicates(&self.path)?;
         }
@@ -190,7 +190,8 @@ impl FileCheck {
         for open in &mut self.ancestors {
             // No range would be small enough for many copies of one name.
             open.check_duplicates(&self.path)?;
-            (open.child_hashes).retain(|hash| self.names.range.contains(hash));
+            open.child_hashes
+                .retain(|hash| self.names.range.contains(hash));
             open.child_hashes.shrink_to_fit();
             self.hash_count += open.child_hashes.len();
         }

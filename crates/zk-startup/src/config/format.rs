@@ -144,7 +144,8 @@ impl ValueFormat {
                 .map(|&word| SettingValue::Text(word.to_owned())),
             Self::Host => ListenAddress::parse(text).map(SettingValue::Host),
             Self::Interval => parse_interval(text).map(SettingValue::Interval),
-            Self::DigestAlgorithm => (DIGEST_ALGORITHMS.iter())
+            Self::DigestAlgorithm => DIGEST_ALGORITHMS
+                .iter()
                 .find(|(name, _)| name.eq_ignore_ascii_case(text))
                 .map(|&(_, hash)| SettingValue::DigestAlgorithm(hash)),
             // No login could match a digest with an empty part.
@@ -342,7 +343,8 @@ fn parse_interval(text: &str) -> Option<Option<Duration>> {
 fn is_url_path(text: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._~".contains(c);
     let is_part = |part: &str| !part.is_empty() && part.chars().all(is_plain);
-    (text.strip_prefix('/')).is_some_and(|parts| parts.split('/').all(is_part))
+    text.strip_prefix('/')
+        .is_some_and(|parts| parts.split('/').all(is_part))
 }
 
 /// The names in a list with commas.

@@ -79,10 +79,10 @@ mod tests {
 
     fn settings(variable: &str, text: &str) -> Vec<String> {
         let properties = JvmFlags::parse(variable, text).unwrap().properties;
-        (properties
+        properties
             .iter()
-            .map(|(key, value)| format!("{}:{}", key, value)))
-        .collect()
+            .map(|(key, value)| format!("{}:{}", key, value))
+            .collect()
     }
 
     #[test]

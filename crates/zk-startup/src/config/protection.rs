@@ -110,7 +110,8 @@ impl SettingsResolver<'_> {
             .list
             .iter()
             .filter(|setting| setting.key.name == "superUser.");
-        (auth.super_users).extend(further.map(|user| Id::new("sasl", &*user.text)));
+        auth.super_users
+            .extend(further.map(|user| Id::new("sasl", &*user.text)));
     }
 
     fn apply_enforced_auth(&self, config: &mut Config) -> Result<(), ConfigError> {

@@ -341,7 +341,10 @@ impl SettingsResolver<'_> {
             setting.key.status == KeySupport::EnsembleOnly
                 && setting.key.format != ValueFormat::Server
         };
-        let keys: Vec<_> = (self.list.iter().filter(is_tuning))
+        let keys: Vec<_> = self
+            .list
+            .iter()
+            .filter(is_tuning)
             .map(|setting| setting.name.clone())
             .collect();
         if !keys.is_empty() {

@@ -59,8 +59,9 @@ impl SettingsResolver<'_> {
         }
         let jaas = self.read_jaas()?;
         let section = self.text_or("sasl.serverconfig", "Server");
-        config.sasl.clients =
-            (jaas.server_login(section)).map_err(|error| self.jaas_error(&error))?;
+        config.sasl.clients = jaas
+            .server_login(section)
+            .map_err(|error| self.jaas_error(&error))?;
         if let Some(named) = self.get("sasl.serverconfig") {
             let missing = || named.conflict(&format!("expected this section in {JAAS_KEY}"));
             config.sasl.clients.as_ref().ok_or_else(missing)?;

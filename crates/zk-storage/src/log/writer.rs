@@ -606,7 +606,9 @@ impl CurrentFile {
             Err(error)
                 if is_out_of_space(&error) || error.kind() == io::ErrorKind::FileTooLarge =>
             {
-                (self.file.set_len(self.end_offset)).context(IoOp::SetLength, &self.path)?
+                self.file
+                    .set_len(self.end_offset)
+                    .context(IoOp::SetLength, &self.path)?
             }
             result => result.context(IoOp::Allocate, &self.path)?,
         }

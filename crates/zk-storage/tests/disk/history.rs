@@ -361,7 +361,12 @@ fn only_the_missing_transactions_count_for_the_limit() {
     let (_disk, mut server) = StorageServer::on_empty_disk();
     server.append_batch(50, 100).unwrap();
     let bytes = 2 * txn_record(50, 100).to_bytes().len() as u64;
-    let check = |bytes_max| (server.recovered.history).check_diff(Zxid(48), Zxid(50), bytes_max);
+    let check = |bytes_max| {
+        server
+            .recovered
+            .history
+            .check_diff(Zxid(48), Zxid(50), bytes_max)
+    };
     assert_eq!(check(bytes).unwrap().unwrap().zxid, Zxid(48));
     assert!(matches!(
         check(bytes - 1),
@@ -375,7 +380,10 @@ fn a_learner_whose_last_transaction_ends_a_log_receives_its_header() {
     server.append([1, 2]);
     server.recovered.log.roll().unwrap();
     server.append([3]);
-    let header = (server.recovered.history).check_diff(Zxid(2), Zxid(3), u64::MAX);
+    let header = server
+        .recovered
+        .history
+        .check_diff(Zxid(2), Zxid(3), u64::MAX);
     assert_eq!(header.unwrap().unwrap().zxid, Zxid(2));
 }
 

@@ -36,7 +36,9 @@ fn expect_session(message: ServerMessage) -> io::Result<ConnectResponse> {
 }
 
 fn expect_success(op: OpCode, reply: RawReply) -> io::Result<Response> {
-    (reply.into_result()).map_err(|code| invalid_data(format!("{op}: {code}")))
+    reply
+        .into_result()
+        .map_err(|code| invalid_data(format!("{op}: {code}")))
 }
 
 fn invalid_data(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {

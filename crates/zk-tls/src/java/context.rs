@@ -110,7 +110,10 @@ impl TlsContext {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let stores = self.stores();
-        let trusted = (stores.trust_store.certificates()).chain(stores.keys.chains().flatten());
+        let trusted = stores
+            .trust_store
+            .certificates()
+            .chain(stores.keys.chains().flatten());
         let verifier = ServerVerifier {
             trust_store: Arc::new(TrustStore::new(trusted.cloned(), None)),
             verifies_host_name: false,
@@ -174,7 +177,9 @@ impl TlsContext {
     pub fn check_key_type(&self) -> Result<(), TlsError> {
         let suites = &self.provider.cipher_suites;
         let key = self.stores().keys.choose(|own| {
-            (suites.iter()).any(|suite| suite.usable_for_signature_algorithm(own.key.algorithm()))
+            suites
+                .iter()
+                .any(|suite| suite.usable_for_signature_algorithm(own.key.algorithm()))
         });
         let text = "no cipher suite fits the type of the key: in TLS 1.2, an RSA key needs a suite \
                     with ECDHE_RSA, and other keys need ECDHE_ECDSA";
@@ -203,7 +208,10 @@ impl TlsContext {
 
     fn verify(&self, chain: &[CertificateDer<'_>], role: PeerRole) -> Result<(), String> {
         let (leaf, others) = chain.split_first().ok_or("is missing")?;
-        let verified = (self.stores().trust_store).verify(leaf, others, role, UnixTime::now());
+        let verified = self
+            .stores()
+            .trust_store
+            .verify(leaf, others, role, UnixTime::now());
         verified.map_err(|problem| describe_problem(&problem))
     }
 
@@ -292,7 +300,7 @@ fn parse_files(
 }
 
 fn parse_store(store: &StoreFile, contents: &FileContents) -> Result<StoreEntries, TlsError> {
-    let from_file = (store.password_file.as_ref()).map(|path| contents.get(path));
+    let from_file = store.password_file.as_ref().map(|path| contents.get(path));
     let from_file = from_file.map(String::from_utf8_lossy);
     let password = from_file.as_deref().map_or(&*store.password, |text| {
         let without_break = text.strip_suffix("\r\n").or(text.strip_suffix('\n'));

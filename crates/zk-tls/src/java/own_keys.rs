@@ -79,8 +79,9 @@ fn build_chain(
 ) -> Vec<CertificateDer<'static>> {
     let parse = |der| parse_certificate(der).expect("the store has parsed it");
     let (mut chain, mut last) = (vec![leaf.clone()], parse(leaf));
-    while let Some(issuer) =
-        (all.iter()).find(|candidate| !chain.contains(candidate) && is_signed_by(&last, candidate))
+    while let Some(issuer) = all
+        .iter()
+        .find(|candidate| !chain.contains(candidate) && is_signed_by(&last, candidate))
     {
         chain.push(issuer.clone());
         last = parse(issuer);

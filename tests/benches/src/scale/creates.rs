@@ -51,7 +51,9 @@ pub(super) fn measure_creates(
 pub(super) fn measure_replay(options: &BenchOptions, results: &mut BenchmarkResults) -> Result<()> {
     let mut server = Deployment::new(options, ServerKind::Ours, 1, JAVA_OPTIONS_FOR_MEMORY);
     let no_snapshots = i32::MAX.to_string();
-    (server.ensemble).configure(1, |settings| settings.set("snapCount", &no_snapshots));
+    server
+        .ensemble
+        .configure(1, |settings| settings.set("snapCount", &no_snapshots));
     let tree = GeneratedTree::new(ZNODES_PER_BLOCK);
     tree.write_snapshot(server.ensemble.data_dir(1))?;
     server.start_servers()?;

@@ -29,7 +29,10 @@ const READ_BUFFER_BYTES: usize = 16 << 10;
 
 pub(super) fn compare_reads(options: &BenchOptions, results: &mut BenchmarkResults) -> Result<()> {
     let server = Deployment::start(options, ServerKind::Ours, 1)?;
-    let runtime = (Builder::new_multi_thread().worker_threads(1).enable_io()).build()?;
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_io()
+        .build()?;
     let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
     let fixed_address = listener.local_addr()?.to_string();
     runtime.spawn(async move {

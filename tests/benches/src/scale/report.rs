@@ -99,7 +99,10 @@ impl ScaleRecord {
     }
 
     fn render_environments(&self) -> String {
-        let environments = (self.0.values()).filter_map(|cells| cells.get(ENVIRONMENT_KEY));
+        let environments = self
+            .0
+            .values()
+            .filter_map(|cells| cells.get(ENVIRONMENT_KEY));
         let distinct = BTreeSet::from_iter(environments).into_iter();
         Vec::from_iter(distinct.map(|environment| format!("- {environment}."))).join("\n")
     }

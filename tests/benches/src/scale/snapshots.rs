@@ -41,14 +41,16 @@ pub(super) fn measure_writes(
     let windows = load.stop()?;
     let phases = phases?;
 
-    let (idle, writing): (Vec<_>, Vec<_>) =
-        (phases.iter()).partition(|phase| phase.writing_sids.is_empty());
+    let (idle, writing): (Vec<_>, Vec<_>) = phases
+        .iter()
+        .partition(|phase| phase.writing_sids.is_empty());
     for (name, phases) in [("without", &idle), ("during", &writing)] {
         let rate = windows_per_second(phases, &windows) * WritePattern::FULL.window_writes as f64;
         results.record_value(&format!("{name}_per_second"), rate);
     }
-    let (delayed, others): (Vec<_>, Vec<_>) =
-        (windows.iter()).partition(|window| writing.iter().any(|phase| phase.overlaps(window)));
+    let (delayed, others): (Vec<_>, Vec<_>) = windows
+        .iter()
+        .partition(|window| writing.iter().any(|phase| phase.overlaps(window)));
     results.record_value("without_wait_ms", to_millis(longest_wait(&others)));
     results.record_value("during_wait_ms", to_millis(longest_wait(&delayed)));
     results.record_value("seconds", total_seconds(&writing));
@@ -117,13 +119,17 @@ impl SnapshotPhase {
 
 fn windows_per_second(phases: &[&SnapshotPhase], windows: &[WriteWindow]) -> f64 {
     let is_answered_in_phase = |window: &&WriteWindow| {
-        (phases.iter()).any(|phase| (phase.start..phase.end).contains(&window.answered_at))
+        phases
+            .iter()
+            .any(|phase| (phase.start..phase.end).contains(&window.answered_at))
     };
     windows.iter().filter(is_answered_in_phase).count() as f64 / total_seconds(phases)
 }
 
 fn longest_wait(windows: &[&WriteWindow]) -> Duration {
-    let waits = (windows.iter()).map(|window| window.answered_at - window.sent_at);
+    let waits = windows
+        .iter()
+        .map(|window| window.answered_at - window.sent_at);
     waits.max().unwrap_or_default()
 }
 

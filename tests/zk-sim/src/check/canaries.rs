@@ -25,7 +25,9 @@ impl CanaryZnode {
     pub(crate) const OTHER_ENSEMBLE: Self = Self("/other-ensemble");
 
     pub(crate) fn is_in_tree_of(self, server: &SimServer) -> bool {
-        (server.core()).is_some_and(|core| core.tree().get(self.0).is_some())
+        server
+            .core()
+            .is_some_and(|core| core.tree().get(self.0).is_some())
     }
 
     /// Whether `zk restore` gets the canary out of a data directory.

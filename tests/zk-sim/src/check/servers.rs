@@ -318,7 +318,9 @@ impl InvariantChecker {
         // Time before the last fault ended does not count, since the leader's process may have been
         // suspended.
         let bound = timeout + self.tick * 2;
-        let is_calm = (self.fault_free_since).is_some_and(|since| now.since(since) > bound);
+        let is_calm = self
+            .fault_free_since
+            .is_some_and(|since| now.since(since) > bound);
         // During a long transaction, the leader reads no pings and ends no sessions.
         let is_late = is_calm && waited > bound + busy;
         if is_early || is_late {
@@ -360,7 +362,9 @@ impl InvariantChecker {
         local: InputTime,
     ) {
         if let Input::Quorum(QuorumInput::FromLeader { packets, .. }) = input
-            && (packets.iter()).any(|packet| matches!(packet, FromLeader::Diff { .. }))
+            && packets
+                .iter()
+                .any(|packet| matches!(packet, FromLeader::Diff { .. }))
         {
             self.record_coverage(CoveragePoint::Diff);
         }
@@ -395,7 +399,9 @@ impl InvariantChecker {
                 by_client: true,
             } => {
                 let session = core.session_of(*conn);
-                (observed.disconnected_sessions).extend(session.map(|session| session.id));
+                observed
+                    .disconnected_sessions
+                    .extend(session.map(|session| session.id));
             }
             Input::Requests { conn, .. } => {
                 if let Some(session) = core.session_of(*conn)
@@ -559,7 +565,9 @@ impl InvariantChecker {
             );
             self.fail_check(now, "C1", what);
         }
-        let older = (self.ledger).partition_point(|entry| entry.zxid < Zxid::of_epoch(epoch));
+        let older = self
+            .ledger
+            .partition_point(|entry| entry.zxid < Zxid::of_epoch(epoch));
         let newest = older.checked_sub(1).and_then(|at| self.ledger.get(at));
         let newest = newest.map_or(Zxid::ZERO, |entry| entry.zxid);
         if last < newest {
@@ -632,7 +640,8 @@ impl InvariantChecker {
             let head = TxnPrefix::decode(&record);
             if head.op == OpCode::CREATE_SESSION {
                 let timeout = duration_from_ms(head.timeout_ms);
-                (self.observed_server(no)).touch_session(head.session, local.monotonic, timeout);
+                self.observed_server(no)
+                    .touch_session(head.session, local.monotonic, timeout);
             }
         }
         self.observed_server(no).next_ledger_index = next_ledger_index;

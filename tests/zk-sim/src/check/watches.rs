@@ -201,10 +201,16 @@ impl WatchChecker {
                 kind => {
                     watches.data.remove(path)
                         | (kind == EventType::NodeDeleted && watches.children.remove(path))
-                        | (watches.recursive.iter()).any(|top| is_at_or_below(path, top))
+                        | watches
+                            .recursive
+                            .iter()
+                            .any(|top| is_at_or_below(path, top))
                 }
             };
-        let is_changed = (model.changes.iter().rev())
+        let is_changed = model
+            .changes
+            .iter()
+            .rev()
             .filter(|change| change.zxid == zxid)
             .any(|change| change.path == *path || parent_of(&change.path) == path);
         (is_watched && is_changed)
@@ -224,7 +230,10 @@ impl WatchChecker {
             let state = model.node_at(path, end);
             state.filter(|state| state.aversion == 0 && state.permits(Perms::READ))
         };
-        let data = (self.watches.data.iter())
+        let data = self
+            .watches
+            .data
+            .iter()
             .filter(|path| always_readable(path).is_some_and(|state| state.mzxid > start));
         let children = self.watches.children.iter().filter(|path| {
             always_readable(path).is_some_and(|state| state.czxid <= start && state.pzxid > start)
@@ -280,7 +289,8 @@ impl WatchChecker {
             self.watches.persistent.extend(persistent.iter().cloned());
             self.watches.recursive.extend(recursive.iter().cloned());
         }
-        (seen.is_empty().then_some(()))
+        seen.is_empty()
+            .then_some(())
             .ok_or_else(|| format!("setWatches since {since} at {zxid} caused {seen:?}"))
     }
 }

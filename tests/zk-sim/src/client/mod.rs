@@ -187,7 +187,9 @@ impl SimClient {
     }
 
     fn has_read_only_session(&self) -> bool {
-        (self.session.as_ref()).is_some_and(|session| session.is_read_only)
+        self.session
+            .as_ref()
+            .is_some_and(|session| session.is_read_only)
     }
 
     fn conn(&self) -> Option<ConnNumber> {
@@ -256,7 +258,7 @@ impl SimClient {
         if self.disconnect_timeout.take().is_some()
             && let Some(session) = self.session()
         {
-            (ctx.checker)
+            ctx.checker
                 .on_session_assumed_alive(session, self.handshake_sent_at + self.timeout * 6 / 10);
         }
     }
@@ -589,8 +591,9 @@ impl SimClient {
                 .record_coverage(CoveragePoint::TxnDuringSetWatches);
             self.watch_checker.on_set_watches_paused(zxid, end);
         }
-        let verdict =
-            (self.watch_checker).on_reply(&ctx.checker.model, zxid, &sent.request, &result);
+        let verdict = self
+            .watch_checker
+            .on_reply(&ctx.checker.model, zxid, &sent.request, &result);
         if let Err(what) = verdict {
             return self.fail_check(ctx, "C7", &what);
         }

@@ -549,7 +549,7 @@ impl World {
             FaultEnd::MakeLinksHalfOpen => {
                 let net = &self.ctx.net;
                 let is_learner = |&conn: &u32| {
-                    (net.get(conn))
+                    net.get(conn)
                         .is_some_and(|conn| matches!(conn.purpose, ConnPurpose::Quorum { .. }))
                 };
                 let links: Vec<_> = net.open_connections().filter(is_learner).collect();

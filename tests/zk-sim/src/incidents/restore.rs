@@ -66,7 +66,9 @@ impl World {
         self.start_all();
         self.run_until_settled()?;
         let is_restored = |server: &SimServer| {
-            (server.flushed_zxid()).is_some_and(|zxid| zxid.epoch() >= command.epoch)
+            server
+                .flushed_zxid()
+                .is_some_and(|zxid| zxid.epoch() >= command.epoch)
         };
         self.require(self.servers.iter().all(is_restored), "zxids keep growing")?;
         self.require_location(CanaryZnode::FIRST, WriteLocation::Served)?;

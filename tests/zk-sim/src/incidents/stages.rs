@@ -187,7 +187,9 @@ impl World {
 
     pub(crate) fn serving_servers(&self) -> impl Iterator<Item = &SimServer> {
         self.servers.iter().filter(|server| {
-            (server.core()).is_some_and(|core| core.is_serving() && !core.is_read_only())
+            server
+                .core()
+                .is_some_and(|core| core.is_serving() && !core.is_read_only())
         })
     }
 

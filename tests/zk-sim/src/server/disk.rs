@@ -126,7 +126,9 @@ impl SimStorage {
 
     /// The accepted and the current epoch on disk.
     pub(crate) fn epochs(&self) -> (u32, u32) {
-        (self.worker.epochs()).map_or((0, 0), |epochs| (epochs.accepted(), epochs.current()))
+        self.worker
+            .epochs()
+            .map_or((0, 0), |epochs| (epochs.accepted(), epochs.current()))
     }
 
     /// The status on disk; `None` for a standalone server.

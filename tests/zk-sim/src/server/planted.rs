@@ -297,7 +297,8 @@ fn needs_log(effect: &Effect) -> bool {
 
 /// The packets that the bug does not drop.
 fn drop_packets(planted: PlantedBug, packets: Vec<FromLeader>) -> Vec<FromLeader> {
-    let commits: Vec<Zxid> = (packets.iter())
+    let commits: Vec<Zxid> = packets
+        .iter()
         .filter_map(|packet| match packet {
             FromLeader::Commit { zxid } => Some(*zxid),
             _ => None,

@@ -179,7 +179,8 @@ impl SimServer {
         for effect in &effects {
             if is_compared && let Effect::Append { zxid, record } = effect {
                 let core = &process.core;
-                (ctx.checker).on_append(ctx.now, self.index, core, *zxid, record, local);
+                ctx.checker
+                    .on_append(ctx.now, self.index, core, *zxid, record, local);
             }
         }
         if let Some(point) = find_sync_from_log(&effects) {
@@ -190,7 +191,8 @@ impl SimServer {
         }
         if is_compared {
             let core = &process.core;
-            (ctx.checker).check_after_input(ctx.now, self.index, core, epochs, &effects, local);
+            ctx.checker
+                .check_after_input(ctx.now, self.index, core, epochs, &effects, local);
         }
         for effect in effects {
             if let Effect::Halt(reason) = &effect
@@ -322,7 +324,9 @@ impl SimServer {
                 if let Some((conn, side)) = process.end_of(link) {
                     heartbeat.sent_bytes = ctx.net.sent_bytes(conn, side);
                 }
-                (process.links).send_heartbeat(to, ElectionMessage::Heartbeat(heartbeat));
+                process
+                    .links
+                    .send_heartbeat(to, ElectionMessage::Heartbeat(heartbeat));
             }
             QuorumEffect::DisconnectingClients(cause) => {
                 ctx.trace_server(no, || format!("  disconnects clients: {cause:?}"));

@@ -256,11 +256,13 @@ impl SimServer {
     }
 
     pub(crate) fn is_incomplete(&self) -> bool {
-        (self.history_status()).is_some_and(|status| status.is_incomplete)
+        self.history_status()
+            .is_some_and(|status| status.is_incomplete)
     }
 
     pub(crate) fn has_final_history_id(&self) -> bool {
-        (self.history_status()).is_some_and(|status| status.final_id().is_some())
+        self.history_status()
+            .is_some_and(|status| status.final_id().is_some())
     }
 
     fn history_status(&self) -> Option<HistoryStatus> {

@@ -166,7 +166,8 @@ mod tests {
 
     #[test]
     fn names_and_types_are_apaches() {
-        let of_apache: BTreeMap<&str, String> = (APACHE_METRICS.iter())
+        let of_apache: BTreeMap<&str, String> = APACHE_METRICS
+            .iter()
             .flat_map(|&(kind, names)| {
                 names
                     .split_whitespace()

@@ -116,5 +116,8 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
 ];
 
 fn op_count(stats: &ServerStats, op: OpCode) -> &AtomicU64 {
-    (stats.op_counts.counter(op)).expect("the operation of each row has a counter")
+    stats
+        .op_counts
+        .counter(op)
+        .expect("the operation of each row has a counter")
 }

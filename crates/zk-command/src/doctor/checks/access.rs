@@ -182,7 +182,10 @@ pub(super) fn check_whitelist(examination: &EnsembleExamination, outcome: &mut C
 }
 
 fn has_computable_passwords(server: &ServerSurvey) -> SurveyResult<bool> {
-    let is_apache = (server.status.as_ref()).is_ok_and(|status| !status.is_zk_server());
+    let is_apache = server
+        .status
+        .as_ref()
+        .is_ok_and(|status| !status.is_zk_server());
     Ok(is_apache || server.setting::<String>("sessionPasswords")? == "apache")
 }
 
@@ -222,7 +225,8 @@ fn is_open_to_world(acl: Option<&[Acl]>, perms: Perms, outcome: &mut CheckOutcom
         );
         return false;
     };
-    (acl.iter()).any(|entry| matches_everybody(&entry.id) && entry.perms.intersects(perms))
+    acl.iter()
+        .any(|entry| matches_everybody(&entry.id) && entry.perms.intersects(perms))
 }
 
 fn matches_everybody(id: &Id) -> bool {

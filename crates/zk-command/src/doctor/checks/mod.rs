@@ -101,7 +101,8 @@ pub(super) const CHECKS: &[DoctorCheck] = &[
 /// Returns the findings of all checks, the worst first.
 pub(super) fn run_checks(examination: &EnsembleExamination) -> Vec<CheckFinding> {
     let survey = &examination.survey;
-    let may_lack_members = (survey.membership())
+    let may_lack_members = survey
+        .membership()
         .is_none_or(|membership| survey.servers.len() < membership.servers().len());
     let mut findings = Vec::new();
     for check in CHECKS {

@@ -95,7 +95,8 @@ pub(super) fn check_voters(examination: &EnsembleExamination, outcome: &mut Chec
     };
     let membership = Membership::from_config(config);
     let has_spare = |ids: &BTreeSet<_>| {
-        (ids.iter()).all(|&failed| membership.is_quorum_by(|id| id != failed && ids.contains(&id)))
+        ids.iter()
+            .all(|&failed| membership.is_quorum_by(|id| id != failed && ids.contains(&id)))
     };
     let count = membership.voters().len();
     if !has_spare(membership.voters()) {
@@ -118,8 +119,9 @@ pub(super) fn check_voters(examination: &EnsembleExamination, outcome: &mut Chec
         let found = format!("{count} voters survive no more failures than {}", count - 1);
         outcome.add(Warning, &found, add_voters);
     }
-    let voting =
-        (survey.servers_in(ServerMode::Leader)).chain(survey.servers_in(ServerMode::Follower));
+    let voting = survey
+        .servers_in(ServerMode::Leader)
+        .chain(survey.servers_in(ServerMode::Follower));
     let voting: BTreeSet<_> = voting.filter_map(ServerSurvey::id).collect();
     let voting = &voting & membership.voters();
     if membership.is_quorum(&voting) && has_spare(&voting) {

@@ -91,7 +91,9 @@ fn examine(count: u8, change: impl Fn(&mut ServerAnswers)) -> EnsembleExaminatio
         ..TreeSearch::default()
     };
     let servers: Vec<_> = changed.collect();
-    let offsets = (servers.iter()).map(|server| (server.name(), server.setting("timeMs")));
+    let offsets = servers
+        .iter()
+        .map(|server| (server.name(), server.setting("timeMs")));
     // The answers to `link` are lines of `conf` here.
     let links = servers.iter().map(|server| {
         (
@@ -435,7 +437,9 @@ fn with_the_default_whitelist_the_other_checks_name_the_missing_word() {
         examination
             .links
             .insert(server.name(), Err(refusal("conf")));
-        (examination.clock_offsets_ms).insert(server.name(), Err(refusal("conf")));
+        examination
+            .clock_offsets_ms
+            .insert(server.name(), Err(refusal("conf")));
     }
     let expected = "leader membership versions member voters lag zxid znode_size directories";
     assert_eq!(list_passed(&examination), expected);

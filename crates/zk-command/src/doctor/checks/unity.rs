@@ -76,7 +76,8 @@ pub(super) fn check_leader(examination: &EnsembleExamination, outcome: &mut Chec
         }
         outcome.require_all_members(survey);
     } else if outcome.require_all_members(survey)
-        && (survey.writable_servers())
+        && survey
+            .writable_servers()
             .all(|server| server.mode().is_some_and(ServerMode::is_learner))
     {
         outcome.add(Problem, "none of the members leads", advice);

@@ -132,12 +132,18 @@ impl FailureDetector {
         let (now, limit) = (self.now, self.limit(from));
         let peer = self.peers.entry(from).or_default();
         // The clock of a peer begins again when it restarts.
-        if (peer.last_heartbeat).is_some_and(|last| last.sent_at > heartbeat.sent_at) {
+        if peer
+            .last_heartbeat
+            .is_some_and(|last| last.sent_at > heartbeat.sent_at)
+        {
             *peer = PeerHealth::default();
         }
         let is_new = |echo: &HeartbeatEcho| Some(echo.sent_at) > peer.newest_echo;
         // An echo from the future belongs to an earlier run of this server.
-        if let Some(echo) = (heartbeat.echo).filter(|echo| is_new(echo) && echo.sent_at <= now) {
+        if let Some(echo) = heartbeat
+            .echo
+            .filter(|echo| is_new(echo) && echo.sent_at <= now)
+        {
             peer.on_answer(now, echo, limit);
         }
         // Heartbeats are short, so they pass a network that drops long packets.

@@ -128,7 +128,11 @@ impl QuorumPeer {
     }
 
     pub(crate) fn send_heartbeats_if_due(&mut self, replica: &mut Replica, now: InputTime) {
-        if (self.failover.next_heartbeat_at()).is_some_and(|at| at <= now.monotonic) {
+        if self
+            .failover
+            .next_heartbeat_at()
+            .is_some_and(|at| at <= now.monotonic)
+        {
             self.failover.detector.advance_clock(now.monotonic);
             self.run_pre_vote(replica, now);
             self.send_heartbeats(replica);

@@ -94,7 +94,9 @@ impl BroadcastState {
             return me;
         }
         let acked = self.acked.iter().map(|(&id, &zxid)| (zxid, id));
-        let best = (acked.filter(|&(_, id)| id != me && membership.can_lead(id))).max();
+        let best = acked
+            .filter(|&(_, id)| id != me && membership.can_lead(id))
+            .max();
         best.map_or(me, |(_, id)| id)
     }
 
@@ -185,7 +187,9 @@ impl Leader {
             && !broadcast.sequencer.has_long_txn()
         {
             let committable = broadcast.committable_zxid(ctx.member);
-            let committable = (broadcast.syncs.front())
+            let committable = broadcast
+                .syncs
+                .front()
                 .map_or(committable, |sync| committable.min(sync.after_zxid));
             if committable <= broadcast.committed {
                 break;
@@ -217,7 +221,9 @@ impl Leader {
             unreachable!("only a leader in Broadcast commits");
         };
         let (mut commits, mut informs) = (BytesMut::new(), BytesMut::new());
-        let has_observers = (self.learners.values())
+        let has_observers = self
+            .learners
+            .values()
             .any(|learner| learner.is_observer && learner.receives_broadcast());
         let on_commit = |zxid, record: &Bytes| {
             broadcast.committed = zxid;
@@ -226,7 +232,9 @@ impl Leader {
                 put_inform(&mut informs, zxid, record);
             }
         };
-        (broadcast.sequencer).commit(ctx.replica, committable, ctx.now, on_commit);
+        broadcast
+            .sequencer
+            .commit(ctx.replica, committable, ctx.now, on_commit);
         self.send_committed(ctx.replica, &commits.freeze(), &informs.freeze());
     }
 
@@ -245,7 +253,9 @@ impl Leader {
         let leader = broadcast.designated_leader(ctx.member, &config);
         let record = broadcast.sequencer.unapplied_txns().next();
         let record = record.map(|(_, record)| record.clone()).unwrap_or_default();
-        (broadcast.sequencer).commit(ctx.replica, zxid, ctx.now, |_, _| {});
+        broadcast
+            .sequencer
+            .commit(ctx.replica, zxid, ctx.now, |_, _| {});
         broadcast.committed = zxid;
         ctx.on_membership_event(MembershipEvent::ReconfigCommitted(config));
         let commit = FromLeader::CommitAndActivate { zxid, leader };
@@ -334,7 +344,9 @@ impl Leader {
         is_receiver: fn(&LearnerHandler) -> bool,
     ) {
         self.ping_round += 1;
-        let zxid = (self.sequencer()).map_or(self.epoch_zxid(), TxnSequencer::last_zxid);
+        let zxid = self
+            .sequencer()
+            .map_or(self.epoch_zxid(), TxnSequencer::last_zxid);
         let ping = ctx.member.encode_ping(zxid);
         for (&link, learner) in &mut self.learners {
             if learner.stage >= LearnerStage::Syncing && is_receiver(learner) {
@@ -526,7 +538,8 @@ impl Leader {
         self.send_delayed_snapshots(ctx);
         let is_lost = |learner: &LearnerHandler| {
             let is_late = learner.is_synced()
-                && (learner.oldest_unacked)
+                && learner
+                    .oldest_unacked
                     .is_some_and(|(_, deadline)| deadline <= ctx.now.monotonic);
             // A learner that has acknowledged NEWLEADER sends nothing until it receives UPTODATE.
             let may_be_silent = learner.stage == LearnerStage::NewLeaderAcked;

@@ -22,7 +22,9 @@ impl Leader {
             return;
         }
         let quorums = ctx.member.membership.quorums();
-        let voters = (self.learners.values())
+        let voters = self
+            .learners
+            .values()
             .filter(|learner| learner.server.is_some_and(|id| quorums.is_voter(id)));
         let tags = voters.filter_map(|voter| voter.history.as_ref()?.tag.as_ref());
         let highest = tags

@@ -144,7 +144,9 @@ impl Leader {
 
     /// The learners that have sent their ids.
     pub(crate) fn learners(&self) -> impl Iterator<Item = LearnerStatus> + '_ {
-        (self.learners.iter()).filter_map(|(&link, learner)| learner.status(link))
+        self.learners
+            .iter()
+            .filter_map(|(&link, learner)| learner.status(link))
     }
 
     /// The server at the other end of a link, once it has sent its id.
@@ -190,7 +192,9 @@ impl Leader {
 
     /// Handles a new connection of a learner.
     pub(crate) fn on_link_accepted(&mut self, ctx: &RoleContext<'_>, link: QuorumLink) {
-        let before = (self.learners).insert(link, LearnerHandler::new(ctx.member, ctx.now));
+        let before = self
+            .learners
+            .insert(link, LearnerHandler::new(ctx.member, ctx.now));
         assert!(before.is_none(), "two connections have the number {link:?}");
     }
 
@@ -374,7 +378,10 @@ impl Leader {
         link: QuorumLink,
         server: ServerId,
     ) -> Option<(QuorumLink, &LearnerHandler)> {
-        let is_observer = (self.learners.get(&link)).is_some_and(|learner| learner.is_observer);
+        let is_observer = self
+            .learners
+            .get(&link)
+            .is_some_and(|learner| learner.is_observer);
         // A removed observer still repeats its writes, so none may arrive on its earlier link.
         let was_member = self.first_links.contains_key(&server);
         let may_share = is_observer && !was_member && !member.membership.is_member(server);
@@ -434,7 +441,7 @@ impl Leader {
         if !quorums.can_begin_epoch(takes_part, is_intact) {
             return;
         }
-        let members = (self.learners.values()).filter(|learner| {
+        let members = self.learners.values().filter(|learner| {
             learner
                 .server
                 .is_some_and(|id| ctx.member.membership.is_member(id))
@@ -486,7 +493,7 @@ impl Leader {
 
     /// Whether a server acknowledges proposals.
     fn is_followed_by(&self, server: ServerId) -> bool {
-        (self.learners.values()).any(|learner| {
+        self.learners.values().any(|learner| {
             let is_synced = learner.stage >= LearnerStage::NewLeaderAcked;
             learner.server == Some(server) && !learner.is_observer && is_synced
         })
@@ -545,7 +552,9 @@ impl Leader {
     fn send_confirmed_epochs(&mut self, ctx: &mut RoleContext<'_>) {
         let is_confirmed =
             |round| has_quorum_answered_ping(ctx.member, &self.learners, self.epoch, round);
-        let links: Vec<_> = (self.learners.iter())
+        let links: Vec<_> = self
+            .learners
+            .iter()
             .filter(|(_, learner)| learner.awaited_ping_round.is_some_and(is_confirmed))
             .map(|(&link, _)| link)
             .collect();

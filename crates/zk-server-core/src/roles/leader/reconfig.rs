@@ -94,7 +94,9 @@ fn has_address_conflict(latest_config: &EnsembleConfig, next: &EnsembleConfig) -
 /// client addresses on loopback: each machine has its own. Quorum and election addresses on
 /// loopback do count, because such servers run on the same machine and share its ports.
 fn exclusive_addresses(server: &EnsembleServer) -> impl Iterator<Item = (String, u16)> + '_ {
-    let peers = (server.addresses().iter())
+    let peers = server
+        .addresses()
+        .iter()
         .flat_map(|address| [address.quorum_address(), address.election_address()]);
     let client = server
         .client_address()

@@ -68,7 +68,9 @@ impl ObserverMaster {
     }
 
     pub(super) fn statuses(&self) -> impl Iterator<Item = LearnerStatus> + '_ {
-        (self.links.iter()).filter_map(|(&link, observer)| observer.status(link))
+        self.links
+            .iter()
+            .filter_map(|(&link, observer)| observer.status(link))
     }
 
     pub(super) fn has_apache_observer(&self) -> bool {
@@ -203,7 +205,9 @@ impl ObserverMaster {
     /// each connection. The refusal could then answer a new request, so the follower refuses that
     /// request too.
     pub(super) fn is_late_xid(&self, session: SessionId, Xid(xid): Xid) -> bool {
-        (self.late_xids.get(&session)).is_some_and(|xids| xids.contains(&xid))
+        self.late_xids
+            .get(&session)
+            .is_some_and(|xids| xids.contains(&xid))
     }
 
     /// Whether the client of a session has left the observer at `link`. A local session never
@@ -272,7 +276,9 @@ impl ServingPhase {
         match input {
             QuorumInput::Accepted { link, port } => match &mut self.observers {
                 Some(observers) if port == LearnerPort::Observers => {
-                    (observers.links).insert(link, Observer::new(ctx.member, ctx.now));
+                    observers
+                        .links
+                        .insert(link, Observer::new(ctx.member, ctx.now));
                 }
                 _ => ctx.push_effect(QuorumEffect::Close(link)),
             },
@@ -397,10 +403,15 @@ impl ServingPhase {
         };
         let is_elsewhere = |owner: &SessionOwner| *owner != SessionOwner::Learner(link);
         let is_late = |session, timeout_ms| {
-            timeout_ms < 0 && (observers.session_owners.get(&session)).is_some_and(is_elsewhere)
+            timeout_ms < 0
+                && observers
+                    .session_owners
+                    .get(&session)
+                    .is_some_and(is_elsewhere)
         };
         let touched = touched.into_iter();
-        (self.touched_sessions).extend(touched.filter(|&(session, ms)| !is_late(session, ms)));
+        self.touched_sessions
+            .extend(touched.filter(|&(session, ms)| !is_late(session, ms)));
     }
 
     /// Forwards an observer's request to the leader.

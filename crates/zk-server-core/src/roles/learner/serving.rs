@@ -165,7 +165,8 @@ impl ServingPhase {
             .into_iter()
             .collect();
         if zxid != UNSOLICITED_PING_ZXID || !touched.is_empty() {
-            (self.uplink).send(ctx.replica, &FromLearner::Ping { zxid, touched });
+            self.uplink
+                .send(ctx.replica, &FromLearner::Ping { zxid, touched });
         }
     }
 
@@ -294,7 +295,10 @@ impl ServingPhase {
     /// Continues after more transactions were written to the disk: acknowledges proposals.
     pub(super) fn on_flushed(&mut self, ctx: &mut RoleContext<'_>) {
         let (proposals, flushed) = (&mut self.proposals, ctx.member.flushed_zxid);
-        let acks = (self.uplink.buffer).encode(|out| proposals.encode_acks(flushed, out));
+        let acks = self
+            .uplink
+            .buffer
+            .encode(|out| proposals.encode_acks(flushed, out));
         if !acks.is_empty() {
             self.uplink.send_encoded(ctx.replica, acks);
         }
@@ -421,7 +425,11 @@ impl ServingPhase {
     ) {
         let replica = &mut *ctx.replica;
         let session = replica.conns.get(slot).session;
-        if (self.observers.as_ref()).is_some_and(|observers| observers.is_late_xid(session, xid)) {
+        if self
+            .observers
+            .as_ref()
+            .is_some_and(|observers| observers.is_late_xid(session, xid))
+        {
             return replica.close_old_connection(session);
         }
         let kind = RequestKind::of(&request);

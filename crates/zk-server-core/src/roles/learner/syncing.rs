@@ -98,7 +98,8 @@ impl SyncPhase {
             proposals: PendingProposals::default(),
         };
         if epoch > ctx.member.accepted_epoch {
-            (ctx.member).persist_epoch(ctx.replica, EpochUpdate::Accepted(epoch));
+            ctx.member
+                .persist_epoch(ctx.replica, EpochUpdate::Accepted(epoch));
         } else {
             // This answer does not count towards a quorum. It only determines what the leader
             // sends. For zxid −1, that is a snapshot.
@@ -341,7 +342,8 @@ impl SyncPhase {
         }
         if self.epoch > ctx.member.current_epoch || ctx.member.history.is_incomplete {
             self.stage = SyncStage::WritingCurrentEpoch;
-            (ctx.member).persist_epoch(ctx.replica, EpochUpdate::Current(self.epoch));
+            ctx.member
+                .persist_epoch(ctx.replica, EpochUpdate::Current(self.epoch));
         } else {
             self.acknowledge_leader(ctx);
         }

@@ -215,7 +215,10 @@ fn a_leader_drops_a_follower_that_answers_pings_but_acknowledges_nothing() {
     ensemble.run_for(TICK * 4);
     assert_eq!(ensemble.core(leader).learners().len(), 2);
     ensemble.run_for(TICK * 2);
-    let left: Vec<_> = (ensemble.core(leader).learners().iter())
+    let left: Vec<_> = ensemble
+        .core(leader)
+        .learners()
+        .iter()
         .map(|learner| learner.server)
         .collect();
     assert_eq!(left, [other]);

@@ -56,7 +56,8 @@ impl CoreEnsemble {
         match effect {
             QuorumEffect::Vote { to, notification } => self.send_vote(id, to, notification),
             QuorumEffect::Heartbeat { to, heartbeat, .. } => {
-                (self.votes).push_back((id, to, ElectionMessage::Heartbeat(heartbeat)));
+                self.votes
+                    .push_back((id, to, ElectionMessage::Heartbeat(heartbeat)));
             }
             QuorumEffect::DisconnectingClients(cause) => {
                 let server = self.servers.get_mut(&id).unwrap();

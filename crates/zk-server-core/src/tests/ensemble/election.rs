@@ -105,7 +105,12 @@ fn an_unreachable_leader_is_not_reelected() {
     ensemble.rejoin(leader);
     ensemble.run_for(Duration::from_secs(2));
     assert_ne!(ensemble.leader(), leader);
-    assert!((ensemble.ids().into_iter()).all(|id| ensemble.core(id).is_serving()));
+    assert!(
+        ensemble
+            .ids()
+            .into_iter()
+            .all(|id| ensemble.core(id).is_serving())
+    );
 
     // Without this server, the others are no quorum.
     for id in ensemble.followers() {
@@ -184,7 +189,12 @@ fn an_unreachable_server_with_a_longer_log_does_not_stop_a_leader() {
     ensemble.rejoin(ahead);
     ensemble.run_for(Duration::from_secs(2));
     assert_ne!(ensemble.leader(), ahead);
-    assert!((ensemble.ids().into_iter()).all(|id| ensemble.core(id).is_serving()));
+    assert!(
+        ensemble
+            .ids()
+            .into_iter()
+            .all(|id| ensemble.core(id).is_serving())
+    );
     ensemble.assert_converged();
 }
 

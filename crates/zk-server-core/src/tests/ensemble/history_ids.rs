@@ -34,7 +34,9 @@ impl CoreEnsemble {
     /// elections since the copy was made.
     fn with_cloned_disk(own_elections: u32, other_elections: u32) -> Self {
         let mut ensemble = Self::with_leader(3, 0);
-        let copies: Vec<_> = (ensemble.ids().into_iter())
+        let copies: Vec<_> = ensemble
+            .ids()
+            .into_iter()
             .map(|id| (id, ensemble.disk(id).clone()))
             .collect();
         (0..own_elections).for_each(|_| ensemble.restart_all());

@@ -34,7 +34,10 @@ impl CoreEnsemble {
     fn assert_ephemerals_are_owned(&self) {
         for id in self.ids() {
             let core = self.core(id);
-            let known: Vec<_> = (core.snapshot_view().sessions.iter())
+            let known: Vec<_> = core
+                .snapshot_view()
+                .sessions
+                .iter()
                 .map(|session| session.id)
                 .collect();
             for owner in core.tree().sessions_with_ephemerals() {

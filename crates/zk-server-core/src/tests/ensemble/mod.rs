@@ -35,10 +35,9 @@ mod synchronization;
 mod unknown_servers;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::format;
 use alloc::string::{String, ToString as _};
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -128,7 +127,8 @@ impl CoreEnsemble {
     /// Starts servers that have no data. The voters have the lowest ids.
     fn new(voters: i64, observers: i64) -> Self {
         let ids = (1..=voters + observers).map(ServerId);
-        let members: Vec<_> = (ids.clone())
+        let members: Vec<_> = ids
+            .clone()
             .map(|id| {
                 if id.0 <= voters {
                     participant_line(id)

@@ -32,7 +32,9 @@ impl CoreEnsemble {
                 self.handle_quorum_input(id, QuorumInput::VoterUnreachable(other));
             }
         }
-        let broken: Vec<_> = (self.links.iter())
+        let broken: Vec<_> = self
+            .links
+            .iter()
             .filter_map(|(&link, &(learner, leader))| {
                 [learner, leader].contains(&id).then_some(link)
             })
@@ -202,7 +204,8 @@ impl CoreEnsemble {
             return true;
         }
         let is_overtaking = |(link, ..): &(QuorumLink, ServerId, LinkData)| {
-            (self.links.get(link))
+            self.links
+                .get(link)
                 .is_some_and(|&(learner, _)| Some(learner) == self.faults.fastest_learner)
         };
         let next = self.in_flight.iter().position(is_overtaking).unwrap_or(0);

@@ -28,7 +28,8 @@ fn with_refused_late_write(moves_to_observer: bool) -> (CoreEnsemble, EnsembleCl
     let mut ensemble = with_observer_masters(4);
     let masters = ensemble.observer_masters();
     let (&left, &follower) = masters.iter().next().unwrap();
-    let (&other, _) = (masters.iter())
+    let (&other, _) = masters
+        .iter()
         .find(|&(&id, &master)| id != left && master == follower)
         .unwrap();
     let to = if moves_to_observer { other } else { follower };
@@ -342,7 +343,8 @@ fn an_observer_disconnects_a_client_whose_session_was_given_to_another_observer(
     let mut ensemble = with_observer_masters(4);
     let masters = ensemble.observer_masters();
     let (&left, &follower) = masters.iter().next().unwrap();
-    let (&reached, _) = (masters.iter())
+    let (&reached, _) = masters
+        .iter()
         .find(|&(&id, &master)| id != left && master == follower)
         .unwrap();
     let mut client = ensemble.connect(ensemble.leader());
@@ -381,7 +383,7 @@ fn assert_observer_waits_for(request: Request) {
     ensemble.send(&mut client, request);
     while ensemble.packets_in_flight(link).is_empty() {
         let moves =
-            ensemble.deliver_next() || (ensemble.ids().into_iter()).any(|id| ensemble.flush(id));
+            ensemble.deliver_next() || ensemble.ids().into_iter().any(|id| ensemble.flush(id));
         assert!(moves, "the observer is synchronized");
     }
     let sent = ensemble.packets_in_flight(link);

@@ -14,7 +14,7 @@ fn check(lines: &str, jvm_flags: &str, overrides: &[&str]) -> String {
         .jvm_flags(jvm_flags)
         .overrides(overrides);
     (sources.my_id, sources.dynamic_file) = (Some("1"), Some(JAAS));
-    (sources.load()).map_or_else(
+    sources.load().map_or_else(
         |error| error.to_string(),
         |loaded| loaded.effective.to_string(),
     )

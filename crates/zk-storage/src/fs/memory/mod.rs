@@ -546,7 +546,9 @@ impl DiskState {
     /// Removes inodes that have no name and are not open.
     fn free_unused_inodes(&mut self) {
         let unsynced = self.unsynced_names.iter();
-        let named: BTreeSet<u64> = (self.names.values())
+        let named: BTreeSet<u64> = self
+            .names
+            .values()
             .chain(self.durable_names.values())
             .copied()
             .chain(unsynced.filter_map(|change| change.change.inode()))

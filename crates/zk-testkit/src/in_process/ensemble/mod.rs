@@ -367,6 +367,8 @@ impl Member {
 
     fn reachable_process(&self) -> Option<&MemberProcess> {
         let is_connected = !self.network.borrow().is_disconnected;
-        (self.process.as_ref()).filter(|process| is_connected && !process.is_paused())
+        self.process
+            .as_ref()
+            .filter(|process| is_connected && !process.is_paused())
     }
 }

@@ -57,7 +57,9 @@ impl MemberProcess {
             }
             drop((runtime, end));
         });
-        let server = (started.await).map_err(|_| ServerError::UnexpectedExit("the start"))??;
+        let server = started
+            .await
+            .map_err(|_| ServerError::UnexpectedExit("the start"))??;
         let (client, secure_client) = (server.local_addr(), server.secure_addr());
         Ok(Self {
             server,

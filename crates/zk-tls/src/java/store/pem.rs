@@ -42,6 +42,7 @@ pub(crate) fn parse_blocks(content: &[u8]) -> Result<Vec<pem::Pem>, &'static str
         .filter(|window| *window == BEGIN);
     // The parser's error may quote a part of a key.
     let blocks = pem::parse_many(content).ok();
-    (blocks.filter(|blocks| blocks.len() == begun.count()))
+    blocks
+        .filter(|blocks| blocks.len() == begun.count())
         .ok_or("it contains a malformed PEM block")
 }

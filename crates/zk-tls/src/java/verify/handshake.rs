@@ -32,7 +32,8 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        (self.trust_store).verify(leaf, others, PeerRole::Server, now)?;
+        self.trust_store
+            .verify(leaf, others, PeerRole::Server, now)?;
         let info = CertificateInfo::of(&parse_certificate(leaf)?)?;
         if self.verifies_host_name && !info.names_host(&host.to_str()) {
             return Err(Error::from(CertificateError::NotValidForNameContext {
@@ -114,7 +115,8 @@ impl ClientCertVerifier for ClientVerifier {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        (self.trust_store).verify(leaf, others, PeerRole::Client, now)?;
+        self.trust_store
+            .verify(leaf, others, PeerRole::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 

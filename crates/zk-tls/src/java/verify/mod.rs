@@ -206,7 +206,9 @@ fn check_extensions(certificate: &X509Certificate<'_>) -> Result<(), Certificate
         .iter_extensions()
         .filter(|extension| extension.critical);
     let is_handled = critical.all(|extension| is_known(extension.parsed_extension()));
-    (is_handled.then_some(())).ok_or(CertificateError::UnhandledCriticalExtension)
+    is_handled
+        .then_some(())
+        .ok_or(CertificateError::UnhandledCriticalExtension)
 }
 
 /// As in Java, a CA in the trust store may have unknown critical extensions. A key identifier must

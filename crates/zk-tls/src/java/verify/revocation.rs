@@ -72,7 +72,9 @@ impl RevocationList {
 
 /// An extension that limits a list applies whether or not it is critical.
 fn read_scope(list: &CertificateRevocationList<'_>) -> Result<ListScope, &'static str> {
-    (list.tbs_cert_list.extensions_map()).or(Err("it has an extension twice"))?;
+    list.tbs_cert_list
+        .extensions_map()
+        .or(Err("it has an extension twice"))?;
     let mut scope = ListScope::default();
     for extension in list.extensions() {
         if extension.oid == OID_X509_EXT_ISSUER_DISTRIBUTION_POINT {
