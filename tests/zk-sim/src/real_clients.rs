@@ -108,14 +108,14 @@ impl RealClients {
     pub fn on_session_connected(&mut self, client: usize, session: SessionId) -> Option<Request> {
         self.observations
             .push((client, ClientObservation::SessionGranted(session)));
-        let it = self.client(client);
-        if it.session != session {
-            *it = RealClient {
+        let state = self.client(client);
+        if state.session != session {
+            *state = RealClient {
                 session,
                 ..RealClient::default()
             };
         }
-        let watches = it.watches.to_set_watches(it.last_zxid);
+        let watches = state.watches.to_set_watches(state.last_zxid);
         let request = Request::SetWatches(watches?);
         self.record_request(client, &request);
         Some(request)
@@ -152,8 +152,8 @@ impl RealClients {
         let act = drawn
             .and_then(|index| acts.get(index))
             .expect("one of them");
-        let it = self.clients.get_mut(client).expect("a client");
-        let request = it
+        let state = self.clients.get_mut(client).expect("a client");
+        let request = state
             .workload
             .draw_request(*act, &self.plan.workload, &mut self.random);
         self.record_request(client, &request);
@@ -162,15 +162,15 @@ impl RealClients {
 
     /// Notes a request, and numbers it as clients do.
     fn record_request(&mut self, client: usize, request: &Request) {
-        let it = self.client(client);
+        let state = self.client(client);
         let xid = match request {
             Request::SetWatches(_) => Xid::SET_WATCHES,
             _ => {
-                it.xid += 1;
-                Xid(it.xid)
+                state.xid += 1;
+                Xid(state.xid)
             }
         };
-        it.unanswered.push_back(request.clone());
+        state.unanswered.push_back(request.clone());
         self.observations
             .push((client, ClientObservation::RequestSent(xid, request.clone())));
     }
@@ -184,14 +184,14 @@ impl RealClients {
 
     /// Notes the reply to the oldest unanswered request of a client.
     pub fn on_reply(&mut self, client: usize, zxid: Zxid, result: Result<Response, ErrorCode>) {
-        let it = self.client(client);
-        let request = it
+        let state = self.client(client);
+        let request = state
             .unanswered
             .pop_front()
             .expect("a request without an answer");
-        it.last_zxid = zxid;
-        it.watches.on_reply(&request, &result);
-        it.workload.on_reply(&request, &result);
+        state.last_zxid = zxid;
+        state.watches.on_reply(&request, &result);
+        state.workload.on_reply(&request, &result);
         self.observations
             .push((client, ClientObservation::Reply(zxid, result)));
     }

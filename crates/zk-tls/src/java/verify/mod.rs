@@ -251,9 +251,9 @@ fn check_may_issue(
         .filter(|certificate| !is_self_issued(certificate))
         .count();
     let is_ca = match well_formed(issuer.basic_constraints())? {
-        Some(it) => {
-            let length_max = it.value.path_len_constraint;
-            it.value.ca && length_max.is_none_or(|max| intermediates <= max as usize)
+        Some(constraints) => {
+            let length_max = constraints.value.path_len_constraint;
+            constraints.value.ca && length_max.is_none_or(|max| intermediates <= max as usize)
         }
         None => {
             let is_old_root = is_anchor && issuer.version() == X509Version::V1;
