@@ -1,5 +1,5 @@
 //! The procedures of `docs/operators/backup-and-restore.md` work as the page shows them.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
+#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::fs;
 

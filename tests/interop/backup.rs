@@ -123,7 +123,7 @@ fn start_restored(settings: &EnsembleSettings, backup: &Path) -> Ensemble {
             ensemble.folder().join("restore.cfg"),
             ensemble.data_dir(sid),
         );
-        std::fs::write(
+        fs::write(
             &config,
             format!("dataDir={}\nclientPort=1", data_dir.display()),
         )

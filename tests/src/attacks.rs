@@ -68,8 +68,10 @@ pub const ATTACKS: &[Attack] = &[
         .with_setup(create_deep_parent),
     Attack::new("writes with 60 identities", 1, |attacker| write_with_identities(attacker, 60, 80))
         .with_follower_target(),
-    Attack::new("writes with 10 long identities", 1, |attacker| write_with_identities(attacker, 10, 701))
-        .with_follower_target(),
+    Attack::new("writes with 10 long identities", 1, |attacker| {
+        write_with_identities(attacker, 10, 701)
+    })
+    .with_follower_target(),
 ];
 
 /// A kind of hostile client.

@@ -18,8 +18,8 @@ use crate::purge::PurgeArgs;
 use crate::restore::RestoreArgs;
 use crate::restore_points::RestorePointsArgs;
 use crate::set_aside::SetAsideVerb;
-use crate::shell::args::{ShellLine, ShellVerb};
-use crate::verbs::{Verb, WatchMode};
+use crate::shell::args::ShellVerb;
+use crate::verbs::Verb;
 use crate::with_lock::{LockArgs, RwlockArgs, SemaphoreArgs};
 
 /// A command line for ZooKeeper. It has all commands of zkCli, runs programs under a lock, prints
@@ -133,6 +133,8 @@ mod tests {
 
     use super::*;
     use crate::parse::normalize_zkcli_options;
+    use crate::shell::args::ShellLine;
+    use crate::verbs::WatchMode;
 
     fn parse(line: &str) -> Result<Cli, clap::Error> {
         let words = line.split_whitespace().map(OsString::from);

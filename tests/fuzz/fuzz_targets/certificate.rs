@@ -15,7 +15,9 @@ static CONTEXT: LazyLock<TlsContext> =
 
 /// The names and dates of all golden certificates in PEM.
 static KNOWN: LazyLock<Vec<CertificateInfo>> = LazyLock::new(|| {
-    let paths = fs::read_dir(GOLDEN).unwrap().map(|entry| entry.unwrap().path());
+    let paths = fs::read_dir(GOLDEN)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
     let paths = paths.filter(|path| path.extension().is_some_and(|extension| extension == "pem"));
     paths
         .flat_map(|path| trusting(&path).trusted_certificates())
@@ -24,7 +26,10 @@ static KNOWN: LazyLock<Vec<CertificateInfo>> = LazyLock::new(|| {
 
 fuzz_target!(|input: &[u8]| {
     let chain = split_chain(input);
-    let infos: Vec<_> = chain.iter().map(|der| CertificateInfo::parse(der)).collect();
+    let infos: Vec<_> = chain
+        .iter()
+        .map(|der| CertificateInfo::parse(der))
+        .collect();
     for info in infos.iter().flatten() {
         for host in info.hosts().iter().take(4) {
             _ = info.names_host(host);

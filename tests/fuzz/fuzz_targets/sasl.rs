@@ -20,7 +20,8 @@ fuzz_target!(|input: &[u8]| {
     if let Ok(file) = JaasFile::parse(&jaas, |name| (name.len() < 4).then(|| "${x}".to_owned())) {
         _ = (file.server_login("Server"), file.client_login("Server"));
     }
-    let [rules, name] = [rules, name].map(|text| text.chars().take(RULE_CHARS_MAX).collect::<String>());
+    let [rules, name] =
+        [rules, name].map(|text| text.chars().take(RULE_CHARS_MAX).collect::<String>());
     if let Ok(mut rules) = NameRules::parse(&rules) {
         rules.default_realm = Some("CORP".to_owned());
         if let Ok(id) = rules.id_of(&name) {

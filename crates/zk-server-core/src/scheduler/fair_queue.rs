@@ -111,8 +111,8 @@ impl FairQueue {
         }
     }
 
-    /// Takes the connection whose slice is next. `dequeue` calls [`ConnectionShare::dequeue`], unless
-    /// the connection is closed.
+    /// Takes the connection whose slice is next. `dequeue` calls [`ConnectionShare::dequeue`],
+    /// unless the connection is closed.
     pub(crate) fn pop(
         &mut self,
         mut dequeue: impl FnMut(ConnId, ConnSlot) -> Option<usize>,

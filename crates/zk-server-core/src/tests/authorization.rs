@@ -369,7 +369,10 @@ fn a_failed_sasl_login_ends_as_the_settings_say() {
         world.take_effects();
         world.send_sasl_outcome(&client, crate::SaslOutcome::Failed);
         let effects = world.take_effects();
-        let is_reply = |effect: &Effect| matches!(effect, Effect::Reply { header, .. } if header.err == expected);
+        let is_reply = |effect: &Effect| match effect {
+            Effect::Reply { header, .. } => header.err == expected,
+            _ => false,
+        };
         assert!(effects.iter().any(is_reply), "{effects:?}");
         let is_closed = effects
             .iter()

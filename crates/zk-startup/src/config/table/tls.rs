@@ -25,7 +25,9 @@ macro_rules! store_keys {
                 None,
                 |c, v| {
                     let password = v.text();
-                    c.$($field).+.iter_mut().for_each(|store| password.clone_into(&mut store.password));
+                    if let Some(store) = &mut c.$($field).+ {
+                        password.clone_into(&mut store.password);
+                    }
                 },
                 "The password of that store and of its keys.",
             ),
