@@ -14,7 +14,6 @@ use crate::clients::{BlockingWorker, ConnectionRegistry};
 use crate::clock::ServerClock;
 use crate::config::Config;
 use crate::lifecycle::status::ServerStatus;
-use crate::limits::buffers::unflushed_bytes_soft_limit;
 use crate::limits::fair_mutex::FairMutex;
 use crate::limits::memory::{MemoryBudget, MemoryReservation};
 use crate::limits::slots::{SlotGuard, SlotHolder, SlotPool};
@@ -72,7 +71,6 @@ pub(crate) struct ServerContext {
     pub(crate) is_restoring: AtomicBool,
     /// Bytes of transactions that the loop sent to storage and that are not on disk yet.
     pub(crate) unflushed_bytes: AtomicUsize,
-    unflushed_bytes_soft_limit: usize,
     /// Sends messages to the loop that owns the core.
     pub(crate) core: mpsc::Sender<ToCore>,
     queries: mpsc::Sender<CoreQuery>,
@@ -117,7 +115,6 @@ impl ServerContext {
             stop: CancellationToken::new(),
             is_restoring: AtomicBool::new(false),
             unflushed_bytes: AtomicUsize::new(0),
-            unflushed_bytes_soft_limit: unflushed_bytes_soft_limit(),
             core,
             queries,
         }
@@ -183,12 +180,12 @@ impl ServerContext {
     }
 
     pub(crate) fn is_disk_behind(&self) -> bool {
-        self.unflushed_bytes.load(Relaxed) >= self.unflushed_bytes_soft_limit
+        self.unflushed_bytes.load(Relaxed) >= self.config.core.limits.unflushed_bytes_max
     }
 
     /// Whether the loop must take no packets, and writes must wait. A leader whose disk is this far
     /// behind loses its followers.
     pub(crate) fn is_disk_far_behind(&self) -> bool {
-        self.unflushed_bytes.load(Relaxed) >= 4 * self.unflushed_bytes_soft_limit
+        self.unflushed_bytes.load(Relaxed) >= 4 * self.config.core.limits.unflushed_bytes_max
     }
 }

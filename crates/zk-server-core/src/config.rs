@@ -114,6 +114,9 @@ pub struct Limits {
     /// The [memory of the tree](crate::tree::Tree::memory_bytes). A write that needs more fails
     /// with QUOTAEXCEEDED. The leader applies the lowest limit of all voters.
     pub tree_bytes_max: u64,
+    /// Bytes of transactions that wait for the disk, before the shell applies backpressure. A
+    /// leader whose disk hangs resigns at half of them.
+    pub unflushed_bytes_max: usize,
     /// Length of a request. The shell enforces it, and the core reports it to ClickHouse.
     pub request_bytes_max: usize,
     /// Length of a transaction's record: its header, the transaction and a digest. A write with a
@@ -252,6 +255,7 @@ impl Default for Limits {
             path_depth_max: 1_000,
             ephemeral_bytes_max: 8 << 20,
             tree_bytes_max: u64::MAX,
+            unflushed_bytes_max: 64 << 20,
             request_bytes_max: Self::JUTE_MAX_BUFFER_BYTES,
             txn_bytes_max: 2 * Self::JUTE_MAX_BUFFER_BYTES,
         }

@@ -21,7 +21,6 @@ use tracing::field::display;
 use tracing::{info, warn};
 use zk_storage::FileSystem;
 
-#[cfg(feature = "console")]
 use crate::admin::console::console_routes;
 use crate::clients::eviction;
 use crate::clock::ServerClock;
@@ -32,6 +31,8 @@ use crate::error::ServerError;
 use crate::lifecycle::recovery;
 use crate::lifecycle::restore::RestoreRequest;
 use crate::lifecycle::status::ServerStatus;
+#[cfg(feature = "console")]
+use crate::limits::buffers::unflushed_bytes_max;
 use crate::limits::tree::{report_low_memory, tree_bytes_max};
 use crate::messages::{MESSAGES_WAITING_MAX, QUERIES_WAITING_MAX};
 use crate::metrics;
@@ -90,6 +91,7 @@ impl ServerInstance {
         let stats = Arc::new(ServerStats::default());
         let start_stats = Arc::clone(&stats);
         config.core.limits.tree_bytes_max = tree_bytes_max(&config);
+        config.core.limits.unflushed_bytes_max = unflushed_bytes_max(&config);
         let recovery = tokio::task::spawn_blocking(move || {
             let opened =
                 recovery::recover_server(&config, Arc::clone(&file_system), clock, &start_stats)?;

@@ -13,8 +13,8 @@ pub(crate) fn bytes_per_peer_max(config: &Config) -> usize {
 
 /// When this many bytes of transactions are not on disk yet, the loop takes no more packets from
 /// the leader. Connections with outstanding requests get backpressure.
-pub(crate) fn unflushed_bytes_soft_limit() -> usize {
-    (memory_bytes() / 16).min(64 << 20)
+pub(crate) fn unflushed_bytes_max(config: &Config) -> usize {
+    (memory_bytes() / 16).min(config.core.limits.unflushed_bytes_max)
 }
 
 fn memory_bytes() -> usize {

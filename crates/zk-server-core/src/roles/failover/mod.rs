@@ -24,9 +24,6 @@ use crate::{DisconnectCause, InputTime, LeaveReason, QuorumEffect, QuorumInput, 
 use detector::FailureDetector;
 use pre_vote::{FailoverReason, VoterView, should_replace};
 
-/// A leader resigns when this many bytes wait for its hanging disk. The server's backpressure
-/// begins at twice as many.
-const WAITING_BYTES_MAX: usize = 32 << 20;
 /// A failover within this many timeouts of the previous one doubles the timeout.
 const BACKOFF_TIMEOUTS: u32 = 8;
 
@@ -269,7 +266,7 @@ impl QuorumPeer {
         }
         if let Some(leader) = self.leader() {
             self.failover.decision = self
-                .failover_reason()
+                .failover_reason(replica)
                 .filter(|&reason| self.should_replace(leader, reason));
         }
         // The other voters may have reached the old leader again at the last moment.
@@ -336,11 +333,12 @@ impl QuorumPeer {
         }
     }
 
-    fn failover_reason(&self) -> Option<FailoverReason> {
+    fn failover_reason(&self, replica: &Replica) -> Option<FailoverReason> {
         let stall_max = match &self.role {
             // A quorum commits without this disk, until too much waits for it.
             MemberRole::Leading(leader) if leader.is_serving() => {
-                let is_full = self.state.waiting_bytes >= WAITING_BYTES_MAX;
+                let is_full =
+                    self.state.waiting_bytes >= replica.config.limits.unflushed_bytes_max / 2;
                 is_full.then(|| self.state.settings.heartbeat_timeout())
             }
             // An idle disk can hang unnoticed until a failover needs it.
