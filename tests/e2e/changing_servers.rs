@@ -180,6 +180,8 @@ fn the_first_zoo_cfg_undoes_a_reconfig_only_together_with_a_restore() {
     assert_voters(&ensemble, &[1, 2]);
     let warning = "ignoring the members in the configuration file";
     assert!(ensemble.output(1).contains(warning));
+    let report = read_page().run("zk doctor || true", &mut ensemble);
+    assert!(report.contains("that are no members: 3"), "{report}");
 
     write_first_files(&mut ensemble);
     read_page()

@@ -320,3 +320,13 @@ fn an_ensemble_with_tls_and_sasl_is_checked_through_one_member() {
         "{conf}"
     );
 }
+
+#[test]
+fn a_tree_that_fills_up_is_found_with_its_largest_subtree() {
+    let ensemble = Ensemble::start(&three_members(Ours).set("limits.treeBytes", "1048576"));
+    let mut client = connect(ensemble.address(1));
+    create_persistent(&mut client, "/small", None);
+    create_persistent(&mut client, "/leak", Some(&vec![0; 880_000]));
+    let diagnosis = DoctorRun::of(&[ensemble.address(1)]);
+    diagnosis.assert_finds("warning", "tree_size", "largest subtrees: /leak");
+}

@@ -8,7 +8,7 @@ use std::time::Duration;
 use procfs::process::Process;
 use tempfile::TempDir;
 use zk_client::Client;
-use zk_proto::{EphemeralOwner, Zxid};
+use zk_proto::{EphemeralOwner, LOG_HEADER_BYTES, LogEntry, Zxid, decode_entry, encode_entry};
 use zk_startup::backup::Backup;
 use zk_storage::RealFileSystem;
 use zk_testkit::TestServer;
@@ -372,4 +372,30 @@ async fn a_restore_changes_nothing_while_another_server_has_the_client_port() {
             .assert_exit(1, "still listens");
         assert!(!test.path("other").exists());
     }
+}
+
+#[tokio::test]
+async fn a_replay_to_a_time_warns_only_if_the_log_goes_back_in_time() {
+    /// The position of the time in a transaction's header.
+    const TIME_BYTES: std::ops::Range<usize> = 20..28;
+    let mut test = BackupFixture::start().await;
+    test.create("/a", "").await;
+    test.server.stop().await.unwrap();
+    let line = "restore data --logs logs --to-time 2200-01-01T00:00:00Z --output x --overwrite";
+    assert!(!test.zk(line).await.err.contains("backwards"));
+
+    let path = test.path("logs/version-2/log.1");
+    let log = fs::read(&path).unwrap();
+    let (header, entries) = log.split_at(LOG_HEADER_BYTES);
+    let LogEntry::Complete { body, consumed } = decode_entry(entries) else {
+        panic!("the log is empty");
+    };
+    let mut first_txn = body.to_vec();
+    let far_future_ms = 4_000_000_000_000_i64;
+    first_txn.splice(TIME_BYTES, far_future_ms.to_be_bytes());
+    let mut changed = header.to_vec();
+    encode_entry(&first_txn, &mut changed);
+    changed.extend(entries.split_at(consumed).1);
+    fs::write(path, changed).unwrap();
+    assert!(test.zk(line).await.err.contains("backwards"));
 }
