@@ -19,7 +19,7 @@ tests:
       - {series: 'synced_non_voting_followers{job="zookeeper", instance="leader"}', values: 0x30}
       - {series: 'digest_mismatches_count{job="zookeeper", instance="follower"}', values: 0x30}
       - {series: 'set_aside_committed_copies{job="zookeeper", instance="leader"}', values: 0x30}
-      - {series: 'set_aside_damaged_copies{job="zookeeper", instance="leader"}', values: 0x30}
+      - {series: 'set_aside_corrupt_copies{job="zookeeper", instance="leader"}', values: 0x30}
       - {series: 'disk_space_low{job="zookeeper", instance="leader"}', values: 0x30}
       - {series: 'data_dir_free_bytes{job="zookeeper", instance="leader"}', values: 6x30}
       - {series: 'data_dir_total_bytes{job="zookeeper", instance="leader"}', values: 100x30}
@@ -59,7 +59,7 @@ tests:
       - {series: 'synced_non_voting_followers{job="zookeeper", instance="leader"}', values: 1x30}
       - {series: 'digest_mismatches_count{job="zookeeper", instance="leader"}', values: 0+1x30}
       - {series: 'set_aside_committed_copies{job="zookeeper", instance="leader"}', values: 1x30}
-      - {series: 'set_aside_damaged_copies{job="zookeeper", instance="leader"}', values: 1x30}
+      - {series: 'set_aside_corrupt_copies{job="zookeeper", instance="leader"}', values: 1x30}
       - {series: 'disk_space_low{job="zookeeper", instance="leader"}', values: 1x30}
       - {series: 'election_time_count{job="zookeeper", instance="leader"}', values: 0+1x30}
       - {series: 'fsynctime_sum{job="zookeeper", instance="leader"}', values: 0+50000x30}
@@ -92,7 +92,7 @@ tests:
           - {labels: '{alertname="ZooKeeperFollowerMissing"}', value: 1}
           - {labels: '{alertname="ZooKeeperDataDiffers"}', value: 1}
           - {labels: '{alertname="ZooKeeperLostCommittedWrites"}', value: 1}
-          - {labels: '{alertname="ZooKeeperFilesDamaged"}', value: 1}
+          - {labels: '{alertname="ZooKeeperFilesCorrupt"}', value: 1}
           - {labels: '{alertname="ZooKeeperElectsTooOften"}', value: 1}
           - {labels: '{alertname="ZooKeeperDiskRunsOut"}', value: 1}
           - {labels: '{alertname="ZooKeeperDiskSlow"}', value: 1}

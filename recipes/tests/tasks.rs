@@ -835,8 +835,8 @@ async fn a_dropped_proposal_returns_after_a_growing_pause() {
     let (_server, zk) = start_with_client().await;
     let options = CommitOptions::default().timeout(Duration::MAX).inbox_max(2);
     let commit = TwoPhaseCommit::with_options(&zk, "/c", options);
-    zk.ensure("/c/txns/damaged/a").await.unwrap();
-    zk.ensure("/c/inbox/a/damaged").await.unwrap();
+    zk.ensure("/c/txns/corrupt/a").await.unwrap();
+    zk.ensure("/c/inbox/a/corrupt").await.unwrap();
     let mut proposals = commit.join("a");
     let site = async {
         let mut proposal = next_proposal(&mut proposals).await;

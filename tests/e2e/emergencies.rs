@@ -2,7 +2,7 @@
 
 use zk_tests::{Ensemble, EnsembleSettings, GuidePage, ServerKind, read_synced_tree};
 
-use super::set_aside::damage_files;
+use super::set_aside::corrupt_files;
 use crate::common::{WAIT_MAX, connect, create_persistent};
 
 /// Both have the same Adler-32, so the checksums of the files do not show the change.
@@ -51,7 +51,7 @@ fn start_with_false_data() -> Ensemble {
         let enable_digests = format!("ssh zk{sid} sed -i /digest.enabled/d /etc/zk-server/zoo.cfg");
         read_page().run(&enable_digests, &mut ensemble);
     }
-    damage_files(&ensemble, 3, "log.", falsify_data);
+    corrupt_files(&ensemble, 3, "log.", falsify_data);
     ensemble.spawn_each(&[1, 2]);
     ensemble.wait_until_serving(&[1, 2], WAIT_MAX);
     ensemble.spawn(3);

@@ -109,7 +109,7 @@ fn read_txn_log(folder: &Path) -> Vec<TxnRecord> {
         .filter_map(|item| match item.unwrap() {
             TxnLogItem::Txn { record, .. } => Some(record.unwrap()),
             TxnLogItem::Header(_) | TxnLogItem::End { .. } => None,
-            damage @ TxnLogItem::Damage { .. } => panic!("{damage:?}"),
+            corruption @ TxnLogItem::Corruption { .. } => panic!("{corruption:?}"),
         })
         .collect();
     records.sort_by_key(|record| record.header.zxid);

@@ -1,4 +1,4 @@
-//! Damaged files, and leaders without the committed history, never cost the last copy of a write.
+//! Corrupt files, and leaders without the committed history, never cost the last copy of a write.
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::fs;
@@ -11,23 +11,23 @@ use zk_tests::{Ensemble, EnsembleSettings, GuidePage, ServerKind, create};
 use crate::common::{WAIT_MAX, connect, create_persistent, wait_for_value};
 
 #[test]
-fn a_follower_with_damaged_files_copies_the_data_and_votes_again() {
+fn a_follower_with_corrupt_files_copies_the_data_and_votes_again() {
     let mut ensemble = Ensemble::start_secured(&EnsembleSettings::new(&[ServerKind::Ours; 3]));
     let leader = ensemble.wait_until_all_serve(WAIT_MAX);
     let sid = leader % 3 + 1;
     create_persistent(&mut connect(ensemble.address(sid)), "/app", None);
-    for (repairs, (prefix, damage)) in (1..).zip([
+    for (repairs, (prefix, corruption)) in (1..).zip([
         ("log.", flip_bit as fn(&mut Vec<u8>)),
         ("snapshot.", |bytes| drop(bytes.splice(..8, *b"garbage!"))),
         ("currentEpoch", Vec::clear),
     ]) {
         ensemble.stop(sid);
-        damage_files(&ensemble, sid, prefix, damage);
+        corrupt_files(&ensemble, sid, prefix, corruption);
         ensemble.spawn(sid);
         ensemble.wait_until_all_serve(WAIT_MAX);
         assert!(has_znode(&ensemble, sid, "/app"), "{prefix}");
         // A repair keeps its own copy and the one before.
-        wait_for_copies(&ensemble, sid, "damaged", repairs.min(2));
+        wait_for_copies(&ensemble, sid, "corrupt", repairs.min(2));
     }
     ensemble.kill(leader);
     ensemble.wait_until_serving(&ensemble.running_sids(), WAIT_MAX);
@@ -112,12 +112,12 @@ fn a_standalone_server_whose_files_are_cut_stops_and_loses_nothing() {
     assert!(has_znode(&server, 1, "/app") && !has_znode(&server, 1, "/refused"));
 
     // No write follows this time.
-    damage_files(&server, 1, "snapshot.", Vec::clear);
+    corrupt_files(&server, 1, "snapshot.", Vec::clear);
     assert_eq!(server.stop(1), Some(1));
     server.spawn(1);
     server.wait_until_all_serve(WAIT_MAX);
     assert!(has_znode(&server, 1, "/app"));
-    wait_for_copies(&server, 1, "damaged", 2);
+    wait_for_copies(&server, 1, "corrupt", 2);
 }
 
 #[test]
@@ -143,11 +143,11 @@ fn a_member_whose_log_is_cut_saves_its_memory_and_is_repaired() {
 }
 
 #[test]
-fn a_damaged_standalone_server_stops_with_advice_and_moves_nothing() {
+fn a_corrupt_standalone_server_stops_with_advice_and_moves_nothing() {
     let mut server = Ensemble::start_secured(&EnsembleSettings::standalone(ServerKind::Ours));
     create_persistent(&mut connect(server.address(1)), "/app", None);
     server.stop(1);
-    damage_files(&server, 1, "log.", flip_bit);
+    corrupt_files(&server, 1, "log.", flip_bit);
     let before = files(&server, 1, "");
     server.spawn(1);
     assert_eq!(server.wait_for_exit(1, WAIT_MAX), Some(1));
@@ -159,7 +159,7 @@ fn a_damaged_standalone_server_stops_with_advice_and_moves_nothing() {
 fn cut_log_and_write(ensemble: &mut Ensemble, sid: u8) {
     let mut client = connect(ensemble.address(sid));
     create_persistent(&mut client, "/app", None);
-    damage_files(ensemble, sid, "log.", Vec::clear);
+    corrupt_files(ensemble, sid, "log.", Vec::clear);
     client
         .call(create("/refused", None, CreateMode::Persistent))
         .unwrap_err();
@@ -190,16 +190,19 @@ fn files(ensemble: &Ensemble, sid: u8, prefix: &str) -> Vec<PathBuf> {
     paths
 }
 
-pub(super) fn damage_files(ensemble: &Ensemble, sid: u8, prefix: &str, damage: fn(&mut Vec<u8>)) {
+pub(super) fn corrupt_files(ensemble: &Ensemble, sid: u8, prefix: &str, corrupt: fn(&mut Vec<u8>)) {
     for path in files(ensemble, sid, prefix) {
         let mut bytes = fs::read(&path).unwrap();
-        damage(&mut bytes);
+        corrupt(&mut bytes);
         fs::write(path, bytes).unwrap();
     }
 }
 
 /// Flips a bit in the first transaction of a log.
-#[expect(clippy::ptr_arg, reason = "other kinds of damage change the length")]
+#[expect(
+    clippy::ptr_arg,
+    reason = "other kinds of corruption change the length"
+)]
 fn flip_bit(log: &mut Vec<u8>) {
     *log.get_mut(50).unwrap() ^= 1;
 }

@@ -105,7 +105,7 @@ def directory_file(file: pathlib.Path, sealed: int) -> bytes:
 
 
 def requests() -> None:
-    """The requests of recorded conversations for the target `tree`, and all kinds of actions for `damaged_log`."""
+    """The requests of recorded conversations for the target `tree`, and all kinds of actions for `corrupt_log`."""
     create, delete, get, set_data, multi, close = (1, 15, 19, 20), 2, (3, 4), 5, 14, -11
     for file in sorted((GOLDEN / "client-port").glob("*.txt")):
         actions, paths = b"", {}
@@ -132,13 +132,13 @@ def requests() -> None:
             actions += b"".join(bytes([i, number, 1]) for i in range(3)) if op == multi else b""
         seed("tree", b"\0" + actions)
         seed("tree", b"\1" + actions)
-    # Batches, a new log, a snapshot, a sync of the mark, a power cut and a restart. Each kind of damage follows.
+    # Batches, a new log, a snapshot, a sync of the mark, a power cut and a restart. Each kind of corruption follows.
     actions = b"\0\2\1\0" + b"\3" + b"\1\4\2\0" + b"\4" + b"\0\1\0\5" + b"\5" + b"\6\4\3\3\0\x55\xaa" + b"\7" + b"\0\4\0\0"
     for power in (0, 1):
-        for damage in range(5):
+        for corruption in range(5):
             for log, at in ((0, 17), (1, 30), (1, 900)):
-                end = struct.pack(">BIBIB", power, log, damage, at, 5)
-                seed("damaged_log", end + actions)
+                end = struct.pack(">BIBIB", power, log, corruption, at, 5)
+                seed("corrupt_log", end + actions)
 
 
 def configurations() -> None:

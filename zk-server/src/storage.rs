@@ -858,12 +858,12 @@ fn count_copies(store: &SetAsideStore, stats: &ServerStats) {
         Err(error) => return warn!(%error, "cannot count the set-aside copies"),
     };
     let count = |kind| copies.iter().filter(|copy| copy.kind == kind).count() as u64;
-    let damaged = count(SetAsideKind::Damaged) + count(SetAsideKind::Rescued);
+    let corrupt = count(SetAsideKind::Corrupt) + count(SetAsideKind::Rescued);
     let stats = &stats.set_aside;
     stats
         .committed_copies
         .store(count(SetAsideKind::Committed), Relaxed);
-    stats.damaged_copies.store(damaged, Relaxed);
+    stats.corrupt_copies.store(corrupt, Relaxed);
     stats
         .bytes
         .store(copies.iter().map(SetAsideCopy::bytes).sum(), Relaxed);

@@ -296,7 +296,7 @@ async fn only_a_complete_download_is_a_backup_and_its_time_survives_a_restart() 
     assert_eq!(last_backup_seconds(&server).await, seconds);
     server.shutdown().await.unwrap();
 
-    std::fs::write(&file, "damaged").unwrap();
+    std::fs::write(&file, "corrupt").unwrap();
     let server = start_server(dir.path(), enable_snapshots).await;
     assert_eq!(last_backup_seconds(&server).await, 0);
     server.shutdown().await.unwrap();

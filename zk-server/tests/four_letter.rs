@@ -156,7 +156,7 @@ async fn mntr_has_all_series_of_apache() {
     assert!(more.remove("client_memory_disconnects") && more.remove("scheduler_turn_steps_max"));
     assert!(more.remove("autopurge_enabled") && more.remove("quorum_authentication_required"));
     assert!(more.remove("disk_space_available_bytes") && more.remove("disk_space_low"));
-    for name in ["committed_copies", "damaged_copies", "bytes"] {
+    for name in ["committed_copies", "corrupt_copies", "bytes"] {
         assert!(more.remove(&*format!("set_aside_{name}")));
     }
     assert!(more.remove("limit_exceeded_count"));

@@ -337,8 +337,8 @@ async fn a_server_whose_port_is_taken_does_not_change_the_data() {
 /// A process can continue to write to a deleted file, but after a restart its data is lost.
 #[tokio::test]
 async fn a_server_stops_with_a_reason_if_its_data_is_deleted_or_moved() {
-    type DamageFn = fn(&Path) -> std::io::Result<()>;
-    let damages: [DamageFn; 3] = [
+    type CorruptionFn = fn(&Path) -> std::io::Result<()>;
+    let corruptions: [CorruptionFn; 3] = [
         |data| std::fs::remove_dir_all(data),
         |data| std::fs::rename(data, data.with_file_name("moved")),
         |data| {
@@ -353,12 +353,12 @@ async fn a_server_stops_with_a_reason_if_its_data_is_deleted_or_moved() {
             Ok(())
         },
     ];
-    for damage in damages {
+    for corruption in corruptions {
         let dir = tempdir().unwrap();
         let (mut child, address, log) = start_foreground(dir.path(), "");
         let mut client = open_session(address).await;
         client.call_ok(create_request("/a", b"")).await.unwrap();
-        damage(&dir.path().join("data")).unwrap();
+        corrupt(&dir.path().join("data")).unwrap();
         client.send(&[create_request("/b", b"")]).await.unwrap();
         let reply = client.receive_frame().await.unwrap();
         assert_eq!(reply, None, "the write was acknowledged");

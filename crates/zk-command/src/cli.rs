@@ -79,12 +79,12 @@ pub(crate) enum CliCommand {
     Restore(RestoreArgs),
     /// Print the earlier states that the files of a server can rebuild, or who deleted a znode
     RestorePoints(RestorePointsArgs),
-    /// Print a transaction log file and check it for damage
+    /// Print a transaction log file and check it for corruption
     Txnlog(TxnlogArgs),
     /// List, show or remove the data that a server has set aside
     #[command(subcommand)]
     SetAside(SetAsideVerb),
-    /// Print a snapshot file and check it for damage
+    /// Print a snapshot file and check it for corruption
     Snapshot(SnapshotArgs),
     /// Compare the znodes of two snapshot files
     SnapshotDiff(SnapshotDiffArgs),

@@ -16,7 +16,7 @@ pub(crate) enum CliError {
     /// An operation failed.
     #[error("{}", describe_error(.0))]
     Client(#[from] zk_client::Error),
-    /// A file is damaged, or the input is invalid. The text names it.
+    /// A file is corrupt, or the input is invalid. The text names it.
     #[error("{0}")]
     InvalidData(String),
     /// The znode does not exist.

@@ -29,7 +29,7 @@ const GROUPS: [(&str, &str); 4] = [
 pub(crate) const FOOTER: &str = "\
 Exit codes:
   0    success
-  1    the server refused the request, or a file is damaged
+  1    the server refused the request, or a file is corrupt
   2    the command line is wrong
   3    no server was reached, or the connection or session was lost; a write may have been applied
   zk lock and zk elect exit with the exit code of their command. Other codes: 128 plus the signal

@@ -112,7 +112,7 @@ struct CopySummary {
 }
 
 impl CopySummary {
-    /// The disk may be damaged, so an unreadable reason must not hide the copy.
+    /// The disk may be corrupt, so an unreadable reason must not hide the copy.
     fn read(store: &SetAsideStore, copy: &SetAsideCopy) -> Self {
         let reason = store.read_reason(copy);
         Self {

@@ -75,8 +75,8 @@ pub enum LogEntry<'a> {
         needed: usize,
     },
     /// An invalid entry: its length is negative, its end byte is missing, or its checksum does not
-    /// match. The bytes after it show whether this is a torn tail or damage.
-    Damaged {
+    /// match. The bytes after it show whether this is a torn tail or corruption.
+    Corrupt {
         /// The fault.
         what: &'static str,
     },
@@ -95,13 +95,13 @@ pub fn decode_entry(bytes: &[u8]) -> LogEntry<'_> {
     let length = match usize::try_from(i32::from_be_bytes([l0, l1, l2, l3])) {
         Ok(0) if checksum == 0 => return LogEntry::Empty,
         Ok(0) => {
-            return LogEntry::Damaged {
+            return LogEntry::Corrupt {
                 what: "length is zero",
             };
         }
         Ok(length) => length,
         Err(_) => {
-            return LogEntry::Damaged {
+            return LogEntry::Corrupt {
                 what: "length is negative",
             };
         }
@@ -111,12 +111,12 @@ pub fn decode_entry(bytes: &[u8]) -> LogEntry<'_> {
         return LogEntry::Incomplete { needed: consumed };
     };
     if end != ENTRY_END_BYTE {
-        return LogEntry::Damaged {
+        return LogEntry::Corrupt {
             what: "end byte is missing",
         };
     }
     if u64::from(simd_adler32::adler32(&body)) != checksum {
-        return LogEntry::Damaged {
+        return LogEntry::Corrupt {
             what: "checksum does not match",
         };
     }
@@ -158,10 +158,10 @@ mod tests {
         let mut log = Vec::new();
         encode_entry(b"body", &mut log);
         for bit in 0..log.len() * 8 {
-            let mut damaged = log.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
+            let mut corrupt = log.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
             assert!(
-                !matches!(decode_entry(&damaged), LogEntry::Complete { .. }),
+                !matches!(decode_entry(&corrupt), LogEntry::Complete { .. }),
                 "bit {bit}"
             );
         }

@@ -136,11 +136,11 @@ impl From<JobError> for DataError {
     }
 }
 
-/// Returns advice for damage that no other voter can repair.
+/// Returns advice for corruption that no other voter can repair.
 const fn recovery_hint(error: &RecoverError) -> &'static str {
     match error {
         RecoverError::NoValidSnapshot { .. }
-        | RecoverError::Damaged { .. }
+        | RecoverError::Corrupt { .. }
         | RecoverError::Gap { .. }
         | RecoverError::ConflictingTxns { .. } => {
             "; the files are unchanged: use `zk restore` with a backup, or with the readable part \

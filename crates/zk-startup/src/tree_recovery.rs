@@ -171,12 +171,12 @@ pub(crate) fn complete_state(state: &mut RecoveredState, report: &RecoveryReport
         log_bytes: report.log_bytes,
         ..state.recovery_size
     };
-    log_damage(state);
+    log_corruption(state);
 }
 
 /// Logs contradictions between the files. The server then serves the data anyway, as Apache's
 /// server does.
-fn log_damage(recovered: &RecoveredState) {
+fn log_corruption(recovered: &RecoveredState) {
     if let Some(zxid) = recovered.digest_mismatch_at() {
         let count = recovered.digest_mismatches.max(1);
         error!(

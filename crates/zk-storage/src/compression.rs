@@ -101,7 +101,7 @@ impl<R: Read> SnappyReader<R> {
         if length > SNAPPY_BLOCK_BYTES_MAX {
             return Err(invalid_data_error("a snappy block is too long"));
         }
-        // Allocate only what was read, because a damaged length could be huge.
+        // Allocate only what was read, because a corrupt length could be huge.
         let mut compressed = Vec::new();
         let mut block = self.file.by_ref().take(length as u64);
         if block.read_to_end(&mut compressed)? < length {

@@ -58,7 +58,7 @@ impl EpochFiles {
     /// does the data of an ensemble, because the two histories differ from now on.
     ///
     /// # Errors
-    /// [`EpochError`] if the file with the id is damaged or cannot be written.
+    /// [`EpochError`] if the file with the id is corrupt or cannot be written.
     pub fn tag_as_standalone(&self, unused_id: HistoryId) -> Result<HistoryId, EpochError> {
         let (id, stage) = (unused_id, HistoryStage::Unreplicated);
         if let Some(tag) = history_files::read_tag(&self.dirs)?.filter(|tag| tag.stage == stage) {

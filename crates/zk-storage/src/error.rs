@@ -156,9 +156,9 @@ pub enum RecoverError {
         /// Why it cannot be read.
         reason: String,
     },
-    /// A log is damaged. The unreadable transactions may have been acknowledged.
-    #[error("txn log {} is damaged at offset {offset}: {what}", path.display())]
-    Damaged {
+    /// A log is corrupt. The unreadable transactions may have been acknowledged.
+    #[error("txn log {} is corrupt at offset {offset}: {what}", path.display())]
+    Corrupt {
         /// The log.
         path: PathBuf,
         /// Offset of the first unreadable entry.
@@ -279,7 +279,7 @@ pub enum RecoverError {
         /// The file that the restore left.
         path: PathBuf,
     },
-    /// The epochs, the history id or the flushed mark of a member are damaged, or contradict the
+    /// The epochs, the history id or the flushed mark of a member are corrupt, or contradict the
     /// logs and snapshots.
     #[error("{what}")]
     MemberFiles {
@@ -345,9 +345,9 @@ pub enum TruncateError {
         /// Why the newest snapshot that is old enough cannot be used, if there is one.
         reason: Option<String>,
     },
-    /// The logs up to the transaction are damaged.
+    /// The logs up to the transaction are corrupt.
     #[error("the history up to {target} cannot be read: {source}")]
-    Damaged {
+    Corrupt {
         /// The transaction after which the history should end.
         target: Zxid,
         /// Why they cannot be read.
@@ -360,7 +360,7 @@ pub enum TruncateError {
 
 impl TruncateError {
     /// Whether the leader can help with a snapshot. The history is unchanged, but it does not
-    /// contain the transaction, is damaged, or must be kept as a whole.
+    /// contain the transaction, is corrupt, or must be kept as a whole.
     #[must_use]
     pub const fn needs_snapshot(&self) -> bool {
         match self {
@@ -368,7 +368,7 @@ impl TruncateError {
             | Self::Committed { .. }
             | Self::TooManyTxns { .. }
             | Self::NoBaseSnapshot { .. }
-            | Self::Damaged { .. } => true,
+            | Self::Corrupt { .. } => true,
             Self::Failed(_) => false,
         }
     }
@@ -458,8 +458,8 @@ impl From<IoError> for TruncateError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EpochError {
-    /// The file with the id of the history is damaged.
-    #[error("{} is damaged: remove it, and the history gets another id", path.display())]
+    /// The file with the id of the history is corrupt.
+    #[error("{} is corrupt: remove it, and the history gets another id", path.display())]
     BadHistoryId {
         /// The file.
         path: PathBuf,
@@ -540,7 +540,7 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Whether another program has damaged the files. The disk works, and the state in memory is
+    /// Whether another program has corrupted the files. The disk works, and the state in memory is
     /// correct, so the server can [rescue](crate::StorageWorker::rescue) it.
     #[must_use]
     pub const fn is_file_lost(&self) -> bool {

@@ -72,7 +72,7 @@ pub(crate) fn tag_log_dir(dirs: &DataDirectories, tag: Option<&HistoryTag>) -> R
     dirs.replace_file(&dirs.log_dir, name, text.as_bytes())
 }
 
-/// Rejects a log directory of another history. A damaged id proves nothing.
+/// Rejects a log directory of another history. A corrupt id proves nothing.
 pub(crate) fn check_same_history(dirs: &DataDirectories) -> Result<(), OpenError> {
     let final_tag = |dir| read_tag_in(dirs, dir).ok()?.filter(|tag| tag.is_final());
     if dirs.log_dir != dirs.snap_dir
@@ -157,9 +157,9 @@ mod tests {
             assert!(text.len() < TAG_FILE_BYTES_MAX / Lineage::ENTRIES_MAX * 2);
             assert_eq!(parse_tag(&text), Some(tag));
             for bit in 0..text.len() * 8 {
-                let mut damaged = text.clone().into_bytes();
-                damaged[bit / 8] ^= 1 << (bit % 8);
-                assert_eq!(parse_tag(&String::from_utf8_lossy(&damaged)), None);
+                let mut corrupt = text.clone().into_bytes();
+                corrupt[bit / 8] ^= 1 << (bit % 8);
+                assert_eq!(parse_tag(&String::from_utf8_lossy(&corrupt)), None);
             }
         }
     }

@@ -16,8 +16,8 @@
 //! - [`Storage::truncate`] removes the newest transactions. [`Storage::receive_snapshot`] replaces
 //!   the history. For both, the member first returns its handles ([`Storage::from_handles`]), so
 //!   that no handle can write to a history that is being changed.
-//! - [`Storage::recover_or_set_aside`] starts without data if a file is damaged.
-//! - [`SetAsideStore`] has the data that was truncated, replaced or damaged.
+//! - [`Storage::recover_or_set_aside`] starts without data if a file is corrupt.
+//! - [`SetAsideStore`] has the data that was truncated, replaced or corrupt.
 //!
 //! A running server uses all of this through one [`StorageWorker`], which carries out one
 //! [`StorageJob`] after another.

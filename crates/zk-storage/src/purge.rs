@@ -127,7 +127,7 @@ pub(crate) fn find_intact_snapshot(
         match read_snapshot(fs, path, |_, _| Ok(())) {
             Ok(_) => return Ok(Some((snapshot, id))),
             Err(SnapshotReadError::Io(error)) => return Err(error),
-            // The file is damaged, or Apache's server is still writing it.
+            // The file is corrupt, or Apache's server is still writing it.
             Err(_) => {}
         }
     }

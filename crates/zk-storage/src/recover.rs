@@ -10,17 +10,17 @@
 //!
 //! A crash can interrupt the write of the newest batch. The part that is left in the log is a
 //! [tear](crate::log::scan). No transaction in it was acknowledged, so recovery can drop it. Other
-//! unreadable bytes are damage: they may have been an acknowledged transaction, so recovery fails.
-//! The position of the first unreadable entry decides between the two:
+//! unreadable bytes are corruption: they may have been an acknowledged transaction, so recovery
+//! fails. The position of the first unreadable entry decides between the two:
 //!
 //! | log | unreadable entry | verdict |
 //! |---|---|---|
-//! | newest | before the [flushed mark](crate::log::mark) | damage, because it was acknowledged |
+//! | newest | before the [flushed mark](crate::log::mark) | corruption, because it was acknowledged |
 //! | newest | shape of a tear, and no complete entry over 8 MiB (one batch) later | tear, cut off |
-//! | newest | anything else | damage |
+//! | newest | anything else | corruption |
 //! | older | the next log contains the missing transaction | tear, skipped |
 //! | older | shape of a tear at the end, and the next log starts a newer epoch | tear, skipped |
-//! | older | anything else | damage |
+//! | older | anything else | corruption |
 //!
 //! If the first entry of the newest log is missing or unreadable, a crash interrupted the first
 //! batch of that log. The same rules apply. Recovery removes that log, and the log before it counts
@@ -676,8 +676,8 @@ fn replay_log<R: RecoverySink>(
     }
 }
 
-/// Decides whether the newest log ends cleanly, with a tear, or with damage. Returns an error for
-/// damage.
+/// Decides whether the newest log ends cleanly, with a tear, or with corruption. Returns an error
+/// for corruption.
 ///
 /// `unreadable` is the first unreadable entry. `offset` is used only without one: the content ends
 /// there, and only zeros follow.
@@ -697,7 +697,7 @@ fn check_newest_log_end(
             "{what}, but all data up to offset {} (transaction {}) was acknowledged",
             mark.offset, mark.zxid
         );
-        return Err(damaged_log_error(log, offset, what));
+        return Err(corrupt_log_error(log, offset, what));
     }
     let Some(unreadable) = unreadable else {
         return Ok(LogEnd {
@@ -707,7 +707,7 @@ fn check_newest_log_end(
     };
     if !unreadable.is_torn_write {
         let what = format!("{what}, and an interrupted write cannot cause this");
-        return Err(damaged_log_error(log, offset, what));
+        return Err(corrupt_log_error(log, offset, what));
     }
     let rest = LogRemainder::scan(&unreadable, scanner)?;
     if rest
@@ -718,7 +718,7 @@ fn check_newest_log_end(
             "{what}, and complete transactions follow more than {BATCH_BYTES_MAX} bytes later, \
              which an interrupted write cannot cause"
         );
-        return Err(damaged_log_error(log, offset, what));
+        return Err(corrupt_log_error(log, offset, what));
     }
     Ok(LogEnd {
         offset,
@@ -730,8 +730,8 @@ fn check_newest_log_end(
     })
 }
 
-/// Decides whether the `unreadable` entry in `log` is a tear or damage, by the names of the `later`
-/// logs, oldest first. `last` is the last readable transaction before that entry.
+/// Decides whether the `unreadable` entry in `log` is a tear or corruption, by the names of the
+/// `later` logs, oldest first. `last` is the last readable transaction before that entry.
 ///
 /// After a crash, Apache's server leaves the tear in the old log and continues in a new log. So the
 /// entry is a tear if no transaction is missing before the next log. There are two such cases:
@@ -743,7 +743,7 @@ fn check_newest_log_end(
 /// Another crash may have left the next log without a complete entry. The same check then also
 /// applies to the log after it, up to the first log with a complete entry.
 ///
-/// Returns an error for damage. Otherwise returns whether a later log continues the history. If
+/// Returns an error for corruption. Otherwise returns whether a later log continues the history. If
 /// `later` is empty, checks nothing.
 pub(crate) fn check_older_log_end<'a>(
     fs: &dyn FileSystem,
@@ -771,7 +771,7 @@ pub(crate) fn check_older_log_end<'a>(
                 unreadable.reason,
                 next.path.display()
             );
-            return Err(damaged_log_error(log, unreadable.offset, what));
+            return Err(corrupt_log_error(log, unreadable.offset, what));
         }
         continued = Some(next);
         if has_entry(fs, next)? {
@@ -797,14 +797,14 @@ pub(crate) fn checked_entry_zxid(
 ) -> Result<Zxid, RecoverError> {
     let Some(zxid) = entry.zxid() else {
         let what = "the entry is too short for a transaction".to_owned();
-        return Err(damaged_log_error(log, entry.offset, what));
+        return Err(corrupt_log_error(log, entry.offset, what));
     };
     if entry.offset == LOG_HEADER_BYTES as u64 && zxid != log.zxid {
         let what = format!(
             "the first transaction is {zxid}, but the name has the zxid {}",
             log.zxid
         );
-        return Err(damaged_log_error(log, entry.offset, what));
+        return Err(corrupt_log_error(log, entry.offset, what));
     }
     Ok(zxid)
 }
@@ -817,9 +817,9 @@ pub(crate) fn conflict_error(log: &DataFile, zxid: Zxid) -> RecoverError {
     }
 }
 
-/// The error for a damaged log, in which an acknowledged transaction may be unreadable.
-pub(crate) fn damaged_log_error(log: &DataFile, offset: u64, what: String) -> RecoverError {
-    RecoverError::Damaged {
+/// The error for a corrupt log, in which an acknowledged transaction may be unreadable.
+pub(crate) fn corrupt_log_error(log: &DataFile, offset: u64, what: String) -> RecoverError {
+    RecoverError::Corrupt {
         path: log.path.clone(),
         offset,
         what,

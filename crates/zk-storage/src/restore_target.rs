@@ -16,7 +16,7 @@ use crate::{
     SnapshotStore, StorageConfig, names,
 };
 
-/// Locked data directories that can receive a backup. Their present content may be damaged.
+/// Locked data directories that can receive a backup. Their present content may be corrupt.
 #[derive(Debug)]
 pub struct RestoreTarget {
     dirs: Arc<DataDirectories>,

@@ -133,8 +133,8 @@ impl Storage {
     ///
     /// If a crash interrupted a change of the history, this first completes the change. After
     /// reading, it removes what crashes left behind: a torn tail of the newest log, space allocated
-    /// ahead, and unfinished snapshots. `docs/adr/0002-torn-or-damaged.md` explains how recovery
-    /// distinguishes a torn tail from damage.
+    /// ahead, and unfinished snapshots. `docs/adr/0002-torn-or-corrupt.md` explains how recovery
+    /// distinguishes a torn tail from corruption.
     ///
     /// # Errors
     /// [`RecoverError`] if data cannot be read that may have been acknowledged. Logs and snapshots
@@ -147,7 +147,7 @@ impl Storage {
 
     /// Like [`recover`](Self::recover), for a member that can copy the data from other voters.
     ///
-    /// If a file is damaged, missing or inconsistent, this returns an empty, incomplete history and
+    /// If a file is corrupt, missing or inconsistent, this returns an empty, incomplete history and
     /// moves no file. The accepted epoch and the history id stay if they are readable. Pass the log
     /// and the epochs to a [`StorageWorker`](crate::StorageWorker): it sets the files aside before
     /// the first job that a leader causes.
@@ -168,7 +168,7 @@ impl Storage {
     }
 
     /// Returns the handles that [`from_handles`](Self::from_handles) took. The history must be
-    /// unchanged and end with `last_zxid`. This reads no log, so a damaged one does not matter.
+    /// unchanged and end with `last_zxid`. This reads no log, so a corrupt one does not matter.
     pub(crate) fn into_handles(
         self,
         last_zxid: Zxid,

@@ -1,5 +1,6 @@
 //! Reads the history in data directories without locking or changing them. They may belong to a
-//! running server, or be a copy. The rules for tears and damage are those of [`crate::recover`].
+//! running server, or be a copy. The rules for tears and corruption are those of
+//! [`crate::recover`].
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -64,7 +65,7 @@ pub enum StoredHistoryError {
         .0.display()
     )]
     Incomplete(PathBuf),
-    /// The files are damaged, or the receiver rejected them.
+    /// The files are corrupt, or the receiver rejected them.
     #[error(transparent)]
     Recover(#[from] RecoverError),
     /// A call of the file system failed.
@@ -279,7 +280,7 @@ impl StoredHistory {
             &mut milestones,
             into,
         );
-        if let Err(RecoverError::Damaged { path, offset, .. }) = &replayed
+        if let Err(RecoverError::Corrupt { path, offset, .. }) = &replayed
             && let Some(log) = logs.last().filter(|newest| newest.path == *path)
             && mark.is_none_or(|mark| (mark.log, mark.offset) <= (log.zxid, *offset))
             && self.was_appended_during_replay(path, *offset)?
@@ -290,7 +291,8 @@ impl StoredHistory {
     }
 
     /// Whether an entry that the replay could not read is complete now. A running server can
-    /// append between two reads. The replay then sees zeros before later entries, as after damage.
+    /// append between two reads. The replay then sees zeros before later entries, as after
+    /// corruption.
     fn was_appended_during_replay(&self, log: &Path, entry_offset: u64) -> Result<bool, IoError> {
         for item in TxnLogReader::open(&*self.dirs.fs, log)? {
             if let TxnLogItem::Txn { offset, record, .. } = item?

@@ -85,11 +85,11 @@ fn find_cut(
     log: &DataFile,
     target: Zxid,
 ) -> Result<LastKeptLog, TruncateError> {
-    let damaged = |source| TruncateError::Damaged { target, source };
+    let corrupt = |source| TruncateError::Corrupt { target, source };
     let mut reader = MultiLogReader::new(vec![log.clone()]);
     reader.skip_towards(dirs, target)?;
     let mut truncate_at = None;
-    while let Some(txn) = reader.next(&*dirs.fs).map_err(damaged)?
+    while let Some(txn) = reader.next(&*dirs.fs).map_err(corrupt)?
         && txn.zxid <= target
     {
         truncate_at = Some((txn.entry.end_offset(), txn.zxid));
@@ -140,7 +140,7 @@ fn read_txns_after<'a>(
     logs: impl Iterator<Item = (&'a DataFile, u64)>,
     target: Zxid,
 ) -> Result<Option<(Zxid, Vec<u8>)>, TruncateError> {
-    let damaged = |error: IoError| TruncateError::Damaged {
+    let corrupt = |error: IoError| TruncateError::Corrupt {
         target,
         source: error.into(),
     };
@@ -150,7 +150,7 @@ fn read_txns_after<'a>(
             0 => LogScanner::open(&*dirs.fs, &log.path, Some(log.zxid))?,
             _ => LogScanner::open_at(&*dirs.fs, &log.path, offset)?,
         };
-        while let Some(part) = scanner.next().map_err(damaged)? {
+        while let Some(part) = scanner.next().map_err(corrupt)? {
             if let ScannedPart::Entry(entry) = part
                 && entry.zxid() > Some(target)
             {
@@ -234,9 +234,9 @@ fn find_last_kept_log(
         let located = match walk.next(&*dirs.fs) {
             Ok(Some(located)) => located,
             Ok(None) => break None,
-            // Damage after `target` does not matter, because that part is removed.
-            Err(RecoverError::Damaged { .. }) if history.last_zxid() == target => break None,
-            Err(source) => return Err(TruncateError::Damaged { target, source }),
+            // Corruption after `target` does not matter, because that part is removed.
+            Err(RecoverError::Corrupt { .. }) if history.last_zxid() == target => break None,
+            Err(source) => return Err(TruncateError::Corrupt { target, source }),
         };
         if located.zxid > target {
             break Some(located);
@@ -245,7 +245,7 @@ fn find_last_kept_log(
             TxnOrder::Next | TxnOrder::Duplicate => {}
             TxnOrder::Conflict => {
                 let source = walk.conflict_error(&located);
-                return Err(TruncateError::Damaged { target, source });
+                return Err(TruncateError::Corrupt { target, source });
             }
             TxnOrder::AfterGap => {
                 return Err(TruncateError::NotInHistory {

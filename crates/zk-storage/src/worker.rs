@@ -423,7 +423,7 @@ impl<H: WorkerHost> StorageWorker<H> {
         self.sync_finding = Some(SetAsideReason::new(SetAsideKind::Committed, text));
     }
 
-    /// Sets damaged files aside. An incomplete member stores nothing before it has a leader.
+    /// Sets corrupt files aside. An incomplete member stores nothing before it has a leader.
     fn perform_pending_repair(&mut self) -> Result<(), RecoverError> {
         let Some(log) = &mut self.log else {
             return Ok(());
@@ -459,7 +459,7 @@ impl<H: WorkerHost> StorageWorker<H> {
         let mut storage = self.take_storage()?;
         match storage.truncate(target) {
             Ok(()) => {}
-            // The files may be damaged, so the server continues with the tree that it had.
+            // The files may be corrupt, so the server continues with the tree that it had.
             Err(reason) if reason.needs_snapshot() => {
                 self.sync_finding = set_aside_reason(&reason);
                 let handles = storage.into_handles(self.closed_log_zxid);
@@ -557,7 +557,7 @@ impl<H: WorkerHost> StorageWorker<H> {
 fn set_aside_reason(error: &TruncateError) -> Option<SetAsideReason> {
     let kind = match error {
         TruncateError::Committed { .. } => SetAsideKind::Committed,
-        TruncateError::Damaged { .. } => SetAsideKind::Damaged,
+        TruncateError::Corrupt { .. } => SetAsideKind::Corrupt,
         _ => return None,
     };
     Some(SetAsideReason::new(kind, error))

@@ -52,12 +52,12 @@ groups:
           summary: The ensemble has lost committed writes. {{ $labels.instance }} has a copy.
           runbook: docs/operators/alerts.md#zookeeperlostcommittedwrites
 
-      - alert: ZooKeeperFilesDamaged
-        expr: set_aside_damaged_copies{job="zookeeper"} > 0
+      - alert: ZooKeeperFilesCorrupt
+        expr: set_aside_corrupt_copies{job="zookeeper"} > 0
         labels: {severity: warning}
         annotations:
-          summary: The server {{ $labels.instance }} found damaged files and set them aside.
-          runbook: docs/operators/alerts.md#zookeeperfilesdamaged
+          summary: The server {{ $labels.instance }} found corrupt files and set them aside.
+          runbook: docs/operators/alerts.md#zookeeperfilescorrupt
 
       - alert: ZooKeeperElectsTooOften
         expr: increase(election_time_count{job="zookeeper"}[15m]) > 3

@@ -93,8 +93,8 @@ fn check_restart_and_append(
     let (again, _, recovered) = match recover_directory(directory) {
         Ok(again) => again,
         // Recovery removed an empty log. The name of that log showed where the log before it ends.
-        // So recovery now reads the earlier log to its end and finds damage there.
-        Err(RecoverError::Damaged { .. })
+        // So recovery now reads the earlier log to its end and finds corruption there.
+        Err(RecoverError::Corrupt { .. })
             if count_logs(&directory.files()) < count_logs(before) =>
         {
             return;

@@ -18,7 +18,7 @@ mod context;
 mod elections;
 mod failovers;
 mod faults;
-mod file_damage;
+mod file_corruption;
 mod incidents;
 mod mistakes;
 mod net;

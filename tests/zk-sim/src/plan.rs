@@ -311,8 +311,8 @@ impl WorldPlan {
         plan
     }
 
-    /// Adds mistakes with files and frequent damage to a third of the worlds. Half of these have
-    /// `db.autocreate=false`.
+    /// Adds mistakes with files and frequent corruption to a third of the worlds. Half of these
+    /// have `db.autocreate=false`.
     pub(crate) fn with_mistakes(mut self, kinds: FaultKinds) -> Self {
         let mut random = Random::new(self.seed ^ MISTAKE_SEED_SALT);
         if !random.chance(330) {

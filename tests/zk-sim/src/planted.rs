@@ -68,9 +68,9 @@ pub enum PlantedBug {
     /// A server treats all history ids as equal.
     HistoryIdIgnored,
     /// A member votes although it has lost its data.
-    DamagedMemberVotes,
-    /// A server deletes damaged files instead of setting them aside.
-    DamagedFilesDeleted,
+    CorruptMemberVotes,
+    /// A server deletes corrupt files instead of setting them aside.
+    CorruptFilesDeleted,
     /// A server deletes committed transactions that its leader lacks.
     CommittedFilesDeleted,
     /// An empty member does not look for a standalone server with data.

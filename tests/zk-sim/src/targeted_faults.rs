@@ -1,7 +1,7 @@
 //! The targeted disk faults of "Protocol-Aware Recovery for Consensus-Based Storage" (Alagappan et
 //! al., FAST 2018), on an ensemble of three.
 //!
-//! All members have the same four committed writes. Each case damages copies of their disks and
+//! All members have the same four committed writes. Each case corrupts copies of their disks and
 //! starts them. All checks of a world apply, so a server that serves wrong data fails the case.
 
 use std::collections::BTreeSet;
@@ -12,7 +12,7 @@ use zk_storage::memory::{DiskFault, MemoryFileSystem};
 
 use crate::check::canaries::{CanaryZnode, set_aside_copies};
 use crate::check::{CoveragePoint, Violation};
-use crate::file_damage::{FileDamage, data_files, file_kind, used_bits, zxid_in_name};
+use crate::file_corruption::{FileCorruption, data_files, file_kind, used_bits, zxid_in_name};
 use crate::incidents::StageResult;
 use crate::plan::WorldPlan;
 use crate::schedule::ServerIndex;
@@ -40,8 +40,8 @@ const FILE_KINDS: [&str; 6] = [
 pub struct TargetedCase {
     /// The kind of fault. Many cases share it.
     pub group: String,
-    /// The number of members with a damaged file.
-    pub damaged_members: usize,
+    /// The number of members with a corrupt file.
+    pub corrupt_members: usize,
     /// How the case has ended.
     pub outcome: TargetedOutcome,
 }
@@ -49,7 +49,7 @@ pub struct TargetedCase {
 /// The safe ends of a case.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TargetedOutcome {
-    /// All members serve all writes. None has needed the damaged bytes.
+    /// All members serve all writes. None has needed the corrupt bytes.
     Tolerated,
     /// All members serve all writes. A member has set its files aside and copied the leader's data.
     Repaired,
@@ -79,9 +79,9 @@ pub fn run_targeted_faults(stride: usize) -> Result<Vec<TargetedCase>, Violation
     };
     study.corrupt_log_entries(stride)?;
     for kind in FILE_KINDS {
-        for damage in FileDamage::ALL {
-            study.damage_files(kind, damage)?;
-            study.damage_next_to_lagging_member(kind, damage, &lagging_disk)?;
+        for corruption in FileCorruption::ALL {
+            study.corrupt_files(kind, corruption)?;
+            study.corrupt_next_to_lagging_member(kind, corruption, &lagging_disk)?;
         }
     }
     study.interrupt_repairs()?;
@@ -103,14 +103,14 @@ impl FaultStudy {
             usize::try_from(offset + bytes / 2).expect("a short log") * 8
         });
         for subset in 0..1_usize << (MEMBERS * WRITES.len()) {
-            let is_damaged = |member: &usize| subset >> (4 * member) & 0xf != 0;
-            if (0..MEMBERS).filter(is_damaged).count() > 1 && !subset.is_multiple_of(stride) {
+            let is_corrupt = |member: &usize| subset >> (4 * member) & 0xf != 0;
+            if (0..MEMBERS).filter(is_corrupt).count() > 1 && !subset.is_multiple_of(stride) {
                 continue;
             }
             let mut world = self.copy_ensemble();
             let entries = (0..MEMBERS).flat_map(|member| bits.map(|bit| (member, bit)));
             for (_, (member, bit)) in entries.enumerate().filter(|(at, _)| subset >> at & 1 == 1) {
-                world.damage_newest_file(member, "log", FileDamage::FlippedBit, Some(bit));
+                world.corrupt_newest_file(member, "log", FileCorruption::FlippedBit, Some(bit));
             }
             let group = match subset & subset >> 4 & subset >> 8 {
                 0 => "log entries, each has an intact copy",
@@ -121,19 +121,19 @@ impl FaultStudy {
         Ok(())
     }
 
-    /// Damages the same file on each subset of the members.
-    fn damage_files(&mut self, kind: &str, damage: FileDamage) -> StageResult {
+    /// Corrupts the same file on each subset of the members.
+    fn corrupt_files(&mut self, kind: &str, corruption: FileCorruption) -> StageResult {
         for subset in 1..1_usize << MEMBERS {
             let mut world = self.copy_ensemble();
-            let is_damaged = |member: &ServerIndex| subset >> member & 1 == 1;
-            let damaged: BTreeSet<_> = (0..).take(MEMBERS).filter(is_damaged).collect();
-            for &member in &damaged {
-                world.damage_newest_file(member.into(), kind, damage, None);
+            let is_corrupt = |member: &ServerIndex| subset >> member & 1 == 1;
+            let corrupt: BTreeSet<_> = (0..).take(MEMBERS).filter(is_corrupt).collect();
+            for &member in &corrupt {
+                world.corrupt_newest_file(member.into(), kind, corruption, None);
             }
             // Members without an id take the id of a member that connects in time. The worse case
             // is that they start alone.
-            let early = match (kind, damage) {
-                ("historyId", FileDamage::Missing) => damaged,
+            let early = match (kind, corruption) {
+                ("historyId", FileCorruption::Missing) => corrupt,
                 _ => BTreeSet::new(),
             };
             self.run_case(&format!("file {kind}"), &mut world, &early)?;
@@ -141,17 +141,17 @@ impl FaultStudy {
         Ok(())
     }
 
-    /// One member lacks the writes, one is damaged, and the only intact copy starts last.
-    fn damage_next_to_lagging_member(
+    /// One member lacks the writes, one is corrupt, and the only intact copy starts last.
+    fn corrupt_next_to_lagging_member(
         &mut self,
         kind: &str,
-        damage: FileDamage,
+        corruption: FileCorruption,
         lagging_disk: &MemoryFileSystem,
     ) -> StageResult {
         let mut world = self.copy_ensemble();
         let (lagging, ctx) = world.server_and_context(0);
         lagging.mount(ctx, lagging_disk.fork());
-        world.damage_newest_file(1, kind, damage, None);
+        world.corrupt_newest_file(1, kind, corruption, None);
         self.run_case(
             "any file, and another member lags",
             &mut world,
@@ -163,7 +163,7 @@ impl FaultStudy {
     fn interrupt_repairs(&mut self) -> StageResult {
         for call in 0.. {
             let mut world = self.copy_ensemble();
-            world.damage_newest_file(0, "log", FileDamage::FlippedBit, None);
+            world.corrupt_newest_file(0, "log", FileCorruption::FlippedBit, None);
             world
                 .server_mut(0)
                 .disk
@@ -199,12 +199,12 @@ impl FaultStudy {
         world: &mut World,
         early: &BTreeSet<ServerIndex>,
     ) -> StageResult {
-        let damaged_members = world
+        let corrupt_members = world
             .servers
             .iter()
-            .filter(|server| server.has_damaged_volume())
+            .filter(|server| server.has_corrupt_volume())
             .count();
-        world.ctx.checker.has_lost_majority = damaged_members > 1;
+        world.ctx.checker.has_lost_majority = corrupt_members > 1;
         let outcome = world
             .run_until_outcome(early)
             .map_err(|violation| Violation {
@@ -217,7 +217,7 @@ impl FaultStudy {
             })?;
         self.cases.push(TargetedCase {
             group: group.to_owned(),
-            damaged_members,
+            corrupt_members,
             outcome,
         });
         Ok(())
@@ -225,19 +225,19 @@ impl FaultStudy {
 }
 
 impl World {
-    /// Damages a file at `bit`, or in its middle.
-    fn damage_newest_file(
+    /// Corrupts a file at `bit`, or in its middle.
+    fn corrupt_newest_file(
         &mut self,
         member: usize,
         kind: &str,
-        damage: FileDamage,
+        corruption: FileCorruption,
         bit: Option<usize>,
     ) {
         let (server, ctx) = self.server_and_context(member);
         let path = newest_file(&server.disk, kind);
         let bit = bit.unwrap_or_else(|| used_bits(&server.disk, &path) / 2);
-        damage.apply(&server.disk, &path, bit);
-        server.record_damage(ctx.checker.newest_zxid());
+        corruption.apply(&server.disk, &path, bit);
+        server.record_corruption(ctx.checker.newest_zxid());
     }
 
     fn run_until_outcome(&mut self, early: &BTreeSet<ServerIndex>) -> StageResult<TargetedOutcome> {

@@ -1,17 +1,17 @@
 //! The targeted disk faults of the FAST'18 study: no server serves wrong data, and the ensemble
-//! recovers from every case with one damaged member. The contributors' guide shows the results.
+//! recovers from every case with one corrupt member. The contributors' guide shows the results.
 
 use std::collections::BTreeMap;
 
 use zk_sim::{TargetedOutcome, run_targeted_faults};
 
 #[test]
-fn one_damaged_member_recovers_and_more_recover_or_stop() {
+fn one_corrupt_member_recovers_and_more_recover_or_stop() {
     let runs_all = std::env::var_os("ZK_SIM_ALL_CASES").is_some();
     let mut rows = BTreeMap::<_, [usize; 3]>::new();
     let mut reasons = BTreeMap::<_, usize>::new();
     for case in run_targeted_faults(if runs_all { 1 } else { 17 }).unwrap() {
-        let members = if case.damaged_members > 1 {
+        let members = if case.corrupt_members > 1 {
             "2 or 3"
         } else {
             "0 or 1"
@@ -21,18 +21,18 @@ fn one_damaged_member_recovers_and_more_recover_or_stop() {
             TargetedOutcome::Tolerated => *tolerated += 1,
             TargetedOutcome::Repaired => *repaired += 1,
             TargetedOutcome::OldIdStopped => {
-                assert_eq!((case.damaged_members, &*case.group), (2, "file historyId"));
+                assert_eq!((case.corrupt_members, &*case.group), (2, "file historyId"));
                 *stopped += 1;
             }
             TargetedOutcome::Stopped(reason) => {
-                assert!(case.damaged_members > 1, "{case:?}");
-                assert!(reason.contains("is lost or damaged"), "{case:?}");
+                assert!(case.corrupt_members > 1, "{case:?}");
+                assert!(reason.contains("is lost or corrupt"), "{case:?}");
                 *stopped += 1;
                 *reasons.entry(reason.clone()).or_default() += 1;
             }
         }
     }
-    let mut table = "| Damaged members | Fault | Tolerated | Repaired | Stopped safely |\n\
+    let mut table = "| Corrupt members | Fault | Tolerated | Repaired | Stopped safely |\n\
                      |---|---|---|---|---|\n"
         .to_owned();
     for ((members, group), [tolerated, repaired, stopped]) in rows {

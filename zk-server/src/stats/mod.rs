@@ -111,8 +111,8 @@ pub(crate) struct LogStats {
 #[derive(Debug, Default)]
 pub(crate) struct SetAsideStats {
     pub(crate) committed_copies: AtomicU64,
-    /// Copies of damaged files, and of the memory after a loss of files.
-    pub(crate) damaged_copies: AtomicU64,
+    /// Copies of corrupt files, and of the memory after a loss of files.
+    pub(crate) corrupt_copies: AtomicU64,
     pub(crate) bytes: AtomicU64,
 }
 

@@ -23,7 +23,7 @@ fn unreadable_file_error(error: IoError) -> CliError {
     CliError::InvalidData(error.to_string())
 }
 
-/// Returns the error for a damaged file.
-fn damaged_file_error(file: &Path, what: impl std::fmt::Display) -> CliError {
+/// Returns the error for a corrupt file.
+fn corrupt_file_error(file: &Path, what: impl std::fmt::Display) -> CliError {
     CliError::InvalidData(format!("{}: {what}", file.display()))
 }

@@ -11,7 +11,7 @@ use zk_storage::{
     RealFileSystem, SinkError, SnapshotPart, SnapshotReadError, SnapshotTrailer, read_snapshot,
 };
 
-use super::{damaged_file_error, unreadable_file_error};
+use super::{corrupt_file_error, unreadable_file_error};
 use crate::error::CliError;
 use crate::output::{AclEntry, DataEncoding, HexId, JsonStat, Printable, Printer, TextOrJson};
 use crate::verbs::dump::DumpLine;
@@ -50,14 +50,14 @@ pub(super) fn to_cli_error(file: &Path, error: SnapshotReadError) -> CliError {
             // The error belongs to the output, not to the snapshot.
             Ok(error) => (*error).into(),
             Err(source) => {
-                damaged_file_error(file, format!("damaged at offset {offset}: {source}"))
+                corrupt_file_error(file, format!("corrupt at offset {offset}: {source}"))
             }
         },
         SnapshotReadError::Invalid { offset, what } => {
-            damaged_file_error(file, format!("damaged at offset {offset}: {what}"))
+            corrupt_file_error(file, format!("corrupt at offset {offset}: {what}"))
         }
         SnapshotReadError::Io(error) => unreadable_file_error(error),
-        error => damaged_file_error(file, error),
+        error => corrupt_file_error(file, error),
     }
 }
 

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use zk_proto::{Acl, CreateTxn, OpCode, Txn, TxnRecord};
 use zk_storage::{RealFileSystem, TxnLogItem, TxnLogReader};
 
-use super::{damaged_file_error, unreadable_file_error};
+use super::{corrupt_file_error, unreadable_file_error};
 use crate::error::Result;
 use crate::output::{AclEntry, HexId, JsonData, Printable, Printer, format_date};
 
@@ -28,7 +28,7 @@ pub(crate) fn print(args: &TxnlogArgs, out: Printer) -> Result {
     let file = &args.file;
     let reader = TxnLogReader::open(&RealFileSystem, file).map_err(unreadable_file_error)?;
     let mut summary = TxnLogSummary::default();
-    let mut damages = Vec::new();
+    let mut corruptions = Vec::new();
     for item in reader {
         match item.map_err(unreadable_file_error)? {
             TxnLogItem::Header(_) => {}
@@ -46,8 +46,8 @@ pub(crate) fn print(args: &TxnlogArgs, out: Printer) -> Result {
                 offset,
                 record: Err(error),
                 ..
-            } => damages.push(format!("offset {offset}: {error}")),
-            TxnLogItem::Damage {
+            } => corruptions.push(format!("offset {offset}: {error}")),
+            TxnLogItem::Corruption {
                 offset,
                 bytes,
                 what,
@@ -58,7 +58,7 @@ pub(crate) fn print(args: &TxnlogArgs, out: Printer) -> Result {
                 } else {
                     ""
                 };
-                damages.push(format!("offset {offset}: {what}, {bytes} bytes{cause}"));
+                corruptions.push(format!("offset {offset}: {what}, {bytes} bytes{cause}"));
             }
             TxnLogItem::End { offset, zeros } => {
                 summary.bytes = offset;
@@ -67,11 +67,11 @@ pub(crate) fn print(args: &TxnlogArgs, out: Printer) -> Result {
         }
     }
     out.print(&summary)?;
-    match damages.as_slice() {
+    match corruptions.as_slice() {
         [] => Ok(()),
-        damages => Err(damaged_file_error(
+        corruptions => Err(corrupt_file_error(
             file,
-            format!("damaged at {}", damages.join("; ")),
+            format!("corrupt at {}", corruptions.join("; ")),
         )),
     }
 }

@@ -92,7 +92,7 @@ impl BackupFixture {
         Backup::read_file(&RealFileSystem, &self.path("state")).unwrap()
     }
 
-    fn damage(&self, name: &str, text: &[u8]) {
+    fn corrupt(&self, name: &str, text: &[u8]) {
         let mut content = fs::read(self.path(name)).unwrap();
         let offset = content.windows(text.len()).position(|part| part == text);
         *content.get_mut(offset.unwrap()).unwrap() ^= 1;
@@ -117,7 +117,7 @@ async fn a_backup_is_private_and_only_a_complete_one_replaces_it() {
         .assert_exit(1, "access denied");
     assert_eq!(fs::read_dir(&test.dir).unwrap().count(), 5);
     test.zk("backup --verify b").await.text();
-    test.damage("b", b"content");
+    test.corrupt("b", b"content");
     test.zk("backup --verify b")
         .await
         .assert_exit(1, "checksum");
@@ -270,10 +270,10 @@ async fn a_replay_ends_exactly_at_the_requested_zxid_or_fails() {
             .await
             .assert_exit(1, error);
     }
-    test.damage("logs/version-2/log.1", b"content");
+    test.corrupt("logs/version-2/log.1", b"content");
     test.zk("restore data --logs logs --output x")
         .await
-        .assert_exit(1, "damaged");
+        .assert_exit(1, "corrupt");
     for source in ["data", "b"] {
         let state = test
             .read_state(&format!("{source} --logs logs --to-zxid {zxid}"))

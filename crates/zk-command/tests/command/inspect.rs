@@ -94,7 +94,7 @@ fn count_with_field(lines: &[Value], name: &str) -> usize {
 const BUILT_IN_NODE_COUNT: usize = 4;
 
 #[tokio::test]
-async fn an_error_contains_the_file_and_the_offset_of_the_damage() {
+async fn an_error_contains_the_file_and_the_offset_of_the_corruption() {
     let dir = tempfile::tempdir().unwrap();
     for (verb, file) in [
         ("txnlog", "one-log/version-2/log.1"),
@@ -102,16 +102,16 @@ async fn an_error_contains_the_file_and_the_offset_of_the_damage() {
     ] {
         let mut bytes = std::fs::read(golden_file(file)).unwrap();
         bytes[2000] ^= 1;
-        let damaged = dir.path().join(verb);
-        std::fs::write(&damaged, bytes).unwrap();
-        let run = run_zk_on_file(&[verb, "--quiet"], &damaged).await;
+        let corrupt = dir.path().join(verb);
+        std::fs::write(&corrupt, bytes).unwrap();
+        let run = run_zk_on_file(&[verb, "--quiet"], &corrupt).await;
         assert_eq!(run.code, Some(1), "{verb}: {}", run.out);
-        let expected = format!("{}: damaged at offset ", damaged.display());
+        let expected = format!("{}: corrupt at offset ", corrupt.display());
         assert!(run.err.contains(&expected), "{}", run.err);
     }
 }
 
-/// A damaged or incomplete file must always cause an error with the offset, and nothing else.
+/// A corrupt or incomplete file must always cause an error with the offset, and nothing else.
 #[tokio::test]
 async fn truncated_files_and_flipped_bits_are_detected() {
     let dir = tempfile::tempdir().unwrap();
@@ -121,17 +121,17 @@ async fn truncated_files_and_flipped_bits_are_detected() {
         ("snapshot", "many-files/version-2/snapshot.14", 0..7034),
     ] {
         let whole = std::fs::read(golden_file(file)).unwrap();
-        let damaged = dir.path().join(verb);
+        let corrupt = dir.path().join(verb);
         for round in 0..40 {
             let at = covered.start + (covered.end - covered.start) * round / 40;
             let mut flipped = whole.clone();
             flipped[at] ^= 1 << (round % 8);
-            std::fs::write(&damaged, flipped).unwrap();
-            let run = run_zk_on_file(&[verb, "--quiet"], &damaged).await;
+            std::fs::write(&corrupt, flipped).unwrap();
+            let run = run_zk_on_file(&[verb, "--quiet"], &corrupt).await;
             assert_eq!(run.code, Some(1), "{verb} with a flip at {at}: {}", run.out);
-            assert!(run.err.contains("damaged at offset"), "{}", run.err);
-            std::fs::write(&damaged, &whole[..at]).unwrap();
-            let run = run_zk_on_file(&["--json", verb], &damaged).await;
+            assert!(run.err.contains("corrupt at offset"), "{}", run.err);
+            std::fs::write(&corrupt, &whole[..at]).unwrap();
+            let run = run_zk_on_file(&["--json", verb], &corrupt).await;
             // A log can end after any entry.
             assert!(
                 matches!(run.code, Some(0 | 1)),
@@ -141,7 +141,7 @@ async fn truncated_files_and_flipped_bits_are_detected() {
             if run.code == Some(1) {
                 let error: Value = serde_json::from_str(&run.err).unwrap();
                 let message = error["error"]["message"].as_str().unwrap();
-                assert!(message.contains("damaged at offset"), "{message}");
+                assert!(message.contains("corrupt at offset"), "{message}");
             } else {
                 assert_eq!(verb, "txnlog", "cut at {at}");
             }

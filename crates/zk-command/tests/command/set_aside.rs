@@ -14,9 +14,9 @@ async fn a_copy_in_two_directories_is_listed_and_removed_as_a_whole() {
     );
     let files = [
         "data/version-2/separate-logs",
-        "data/version-2/set-aside.7.damaged/reason.txt",
-        "data/version-2/set-aside.7.damaged/version-2/snapshot.0",
-        "logs/version-2/set-aside.7.damaged/version-2/log.1",
+        "data/version-2/set-aside.7.corrupt/reason.txt",
+        "data/version-2/set-aside.7.corrupt/version-2/snapshot.0",
+        "logs/version-2/set-aside.7.corrupt/version-2/log.1",
     ]
     .map(|name| folder.path().join(name));
     for path in &files {

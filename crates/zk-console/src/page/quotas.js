@@ -47,7 +47,7 @@ function row(quota, load) {
       h('a', { class: 'name', href: linkTo(path) }, path),
       h('button', { type: 'button', class: 'writes', 'aria-label': `Change the quota of ${path}`, onclick: () => edit(quota, load) }, 'Change')),
     set.map(([name, unit, write, act]) => {
-      // A damaged text of the usage gives −1.
+      // A corrupt text of the usage gives −1.
       const [limit, now] = [limits[name], used[unit] >= 0 ? used[unit] : null];
       const level = now > limit ? 'bad' : now > 0.8 * limit ? 'warn' : 'good';
       return h('div', { 'data-key': name },

@@ -50,7 +50,7 @@ pub enum HistoryConflict {
         epoch: u32,
     },
     /// This server may have lost transactions that it acknowledged.
-    #[error("the data of server {0} is lost or damaged")]
+    #[error("the data of server {0} is lost or corrupt")]
     LostData(ServerId),
     /// This candidate would win the election, although it lacks committed transactions.
     #[error("server {0} lacks committed transactions")]

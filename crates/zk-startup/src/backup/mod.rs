@@ -102,7 +102,7 @@ impl Backup {
     }
 
     /// Replays the logs of `history` up to `end`. The replay starts from the snapshot `file`, or
-    /// from a snapshot of `history`. Damage after `end` is no error.
+    /// from a snapshot of `history`. Corruption after `end` is no error.
     ///
     /// # Errors
     /// [`BackupError`] if the files do not lead to `end`.

@@ -22,7 +22,7 @@ pub(crate) enum SpaceNeed {
     Purge,
     /// The server will make a set-aside copy of this kind.
     Copy(SetAsideKind),
-    /// The server will set damaged files aside. They may be those of an unfinished repair.
+    /// The server will set corrupt files aside. They may be those of an unfinished repair.
     Repair { is_repeated: bool },
 }
 
@@ -77,8 +77,8 @@ pub(super) enum Deletion {
 
 /// Returns what to delete, in order. For a full volume, this is only the least valuable group.
 pub(super) fn choose_deletions(usage: &SpaceUsage, need: SpaceNeed) -> Vec<Deletion> {
-    let damaged = usage.copies_of(SetAsideKind::Damaged);
-    let damaged_max = SetAsideKind::Damaged.copies_max();
+    let corrupt = usage.copies_of(SetAsideKind::Corrupt);
+    let corrupt_max = SetAsideKind::Corrupt.copies_max();
     match need {
         SpaceNeed::SpareShare => {
             spare_files_beyond(usage, usage.available().divide(SPARE_SHARE_DIVISOR))
@@ -98,9 +98,9 @@ pub(super) fn choose_deletions(usage: &SpaceUsage, need: SpaceNeed) -> Vec<Delet
             .skip(kind.copies_max() - 1)
             .collect(),
         // Until a repair ends, its copy may be the only one with an acknowledged write. So one slot
-        // stays free after that copy, and damage during the repair uses only this slot.
-        SpaceNeed::Repair { is_repeated: false } => damaged.rev().skip(damaged_max - 2).collect(),
-        SpaceNeed::Repair { is_repeated: true } => damaged.skip(damaged_max - 1).collect(),
+        // stays free after that copy, and corruption during the repair uses only this slot.
+        SpaceNeed::Repair { is_repeated: false } => corrupt.rev().skip(corrupt_max - 2).collect(),
+        SpaceNeed::Repair { is_repeated: true } => corrupt.skip(corrupt_max - 1).collect(),
     }
 }
 
@@ -129,11 +129,11 @@ fn spare_files_beyond(usage: &SpaceUsage, mut budget: VolumeBytes) -> Vec<Deleti
 #[cfg(test)]
 mod tests {
     use super::Deletion::{HistoryBefore, NextLog, PurgedFiles};
-    use super::SetAsideKind::{Committed, Damaged, Replaced, Truncated};
+    use super::SetAsideKind::{Committed, Corrupt, Replaced, Truncated};
     use super::SpaceNeed::{FullVolume, Purge, Repair, SpareShare};
     use super::*;
 
-    const KINDS: [SetAsideKind; 6] = [Replaced, Replaced, Damaged, Damaged, Damaged, Committed];
+    const KINDS: [SetAsideKind; 6] = [Replaced, Replaced, Corrupt, Corrupt, Corrupt, Committed];
 
     fn copy_id(number: u32) -> CopyId {
         CopyId {

@@ -3,10 +3,10 @@
 //!
 //! | Caller | Snapshot | Id | Epochs | Kind of the copy |
 //! |---|---|---|---|---|
-//! | SNAP | the leader's | the leader's | unchanged | replaced, committed or damaged |
+//! | SNAP | the leader's | the leader's | unchanged | replaced, committed or corrupt |
 //! | restore | the backup | the ticket's | none | overwritten |
-//! | repair | the empty tree | unchanged, incomplete | accepted unchanged, current 0 | damaged |
-//! | rescue | the tree in memory | unchanged | unchanged | damaged |
+//! | repair | the empty tree | unchanged, incomplete | accepted unchanged, current 0 | corrupt |
+//! | rescue | the tree in memory | unchanged | unchanged | corrupt |
 //!
 //! | Step | A start after a crash in this step |
 //! |---|---|
@@ -41,7 +41,7 @@ pub(crate) struct Installation {
 /// Replaces the history by the snapshot of `zxid`, which is synced under its partial name. Returns
 /// the copy with the old files. Without a `reason` for a copy, this deletes them.
 ///
-/// The old files may be damaged. After an error, the next start finds the old history or the new
+/// The old files may be corrupt. After an error, the next start finds the old history or the new
 /// one.
 pub(crate) fn install_snapshot(
     dirs: &DataDirectories,

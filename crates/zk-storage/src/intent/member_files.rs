@@ -27,7 +27,7 @@ impl MemberFiles {
         })
     }
 
-    /// Gives the files this content, durably. The present files may be damaged.
+    /// Gives the files this content, durably. The present files may be corrupt.
     pub(super) fn write(&self, dirs: &DataDirectories) -> Result<(), IoError> {
         for (name, epoch) in [
             (names::CURRENT_EPOCH_FILE, self.current_epoch),

@@ -149,7 +149,7 @@ impl ChangeIntent {
     }
 
     /// Verifies the checksum first. So [`DecodeError::BadValue`] shows the format of another
-    /// version, and never damage.
+    /// version, and never corruption.
     fn decode(content: &[u8]) -> Result<Self, DecodeError> {
         let mut body = Bytes::copy_from_slice(content);
         let seal = body.split_off(content.len().saturating_sub(size_of::<i64>()));
@@ -263,7 +263,7 @@ fn sync_length(dirs: &DataDirectories, file: &DataFile) -> Result<u64, IoError> 
     if let Some(at) = bytes.checked_sub(1) {
         let mut last = [0];
         if let Err(error) = file.read_at(&mut last, at) {
-            tracing::warn!("{} is damaged: {error}", path.display());
+            tracing::warn!("{} is corrupt: {error}", path.display());
             return Ok(ANY_FILE_LENGTH);
         }
         file.write_all_at(&last, at).context(IoOp::Write, path)?;
@@ -364,13 +364,13 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_intent_is_rejected() {
+    fn a_corrupt_intent_is_rejected() {
         for intent in sample_intents() {
             let whole = intent.encode();
             for bit in 0..whole.len() * 8 {
-                let mut damaged = whole.clone();
-                damaged[bit / 8] ^= 1 << (bit % 8);
-                assert!(ChangeIntent::decode(&damaged).is_err(), "bit {bit}");
+                let mut corrupt = whole.clone();
+                corrupt[bit / 8] ^= 1 << (bit % 8);
+                assert!(ChangeIntent::decode(&corrupt).is_err(), "bit {bit}");
             }
             for length in 0..whole.len() {
                 assert!(

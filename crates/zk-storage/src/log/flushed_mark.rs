@@ -15,7 +15,7 @@
 //! After every flush, the writer overwrites the older slot, without a sync. If the process dies,
 //! the mark is exact. If the machine loses power, an older mark may be left, which is still a lower
 //! bound. Everything up to the mark was acknowledged. If it is missing in the log, the log is
-//! damaged, not torn. `docs/adr/0002-torn-or-damaged.md` explains this choice and its limits.
+//! corrupt, not torn. `docs/adr/0002-torn-or-corrupt.md` explains this choice and its limits.
 //!
 //! A backup tool copies the files of a running server one after another, so the copied mark can be
 //! newer than the copied log. Recovery therefore ignores the mark in such a copy. It recognizes a
@@ -123,7 +123,7 @@ impl MarkFile {
         let file = open_writable(fs, &path)?;
         if newest.is_none() && is_written {
             tracing::warn!(
-                "cannot read {}: recovery may mistake a damaged log for an interrupted write",
+                "cannot read {}: recovery may mistake a corrupt log for an interrupted write",
                 path.display()
             );
         }
@@ -313,7 +313,7 @@ pub(crate) fn read_committed_zxid(fs: &dyn FileSystem, dir: &Path) -> Result<Zxi
 }
 
 /// Whether the file has content, but no intact slot.
-pub(crate) fn is_mark_damaged(fs: &dyn FileSystem, dir: &Path) -> Result<bool, IoError> {
+pub(crate) fn is_mark_corrupt(fs: &dyn FileSystem, dir: &Path) -> Result<bool, IoError> {
     let (newest, is_written) = read_file(fs, dir)?;
     Ok(newest.is_none() && is_written)
 }
@@ -443,16 +443,16 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_slot_leaves_the_previous_mark_valid() {
+    fn a_corrupt_slot_leaves_the_previous_mark_valid() {
         let (disk, dir) = empty_disk();
         let (mut file, _) = MarkFile::open(&disk, dir).unwrap();
         file.write(sample_mark(1)).unwrap();
         file.write(sample_mark(2)).unwrap();
         let whole = disk.content(file.path()).unwrap();
         for bit in 0..84 * 8 {
-            let mut damaged = whole.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            disk.put_file(file.path(), &damaged);
+            let mut corrupt = whole.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
+            disk.put_file(file.path(), &corrupt);
             let (_, seen) = MarkFile::open(&disk, dir).unwrap();
             assert_eq!(seen, MarkStatus::Valid(sample_mark(1)), "bit {bit}");
         }

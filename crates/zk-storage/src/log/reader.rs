@@ -1,4 +1,4 @@
-//! Reading one log file for inspection, even if it is damaged.
+//! Reading one log file for inspection, even if it is corrupt.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use zk_proto::{DecodeError, LogHeader, Reader, Record, TxnRecord};
 use super::scan::{LogScanner, ScannedPart};
 use crate::{FileSystem, IoError};
 
-/// Reads one log file from start to end and continues after damaged parts. The last item is
+/// Reads one log file from start to end and continues after corrupt parts. The last item is
 /// [`TxnLogItem::End`] or an error.
 #[derive(Debug)]
 pub struct TxnLogReader {
@@ -30,7 +30,7 @@ pub enum TxnLogItem {
         record: Result<TxnRecord, DecodeError>,
     },
     /// Unreadable bytes, up to the next complete entry or to the last byte that is not zero.
-    Damage {
+    Corruption {
         /// Offset of the first one.
         offset: u64,
         /// Number of bytes.
@@ -84,7 +84,7 @@ impl From<ScannedPart> for TxnLogItem {
                 bytes: entry.bytes,
                 record: decode_record(&entry.body),
             },
-            ScannedPart::Unreadable(unreadable) => Self::Damage {
+            ScannedPart::Unreadable(unreadable) => Self::Corruption {
                 offset: unreadable.offset,
                 bytes: unreadable.bytes,
                 what: unreadable.reason,

@@ -1,4 +1,4 @@
-//! Reading a log file, and distinguishing a torn tail from damage.
+//! Reading a log file, and distinguishing a torn tail from corruption.
 //!
 //! The writer syncs each batch before it writes the next one. A crash can therefore leave only a
 //! part of the last batch unreadable. This part, the tear, has a typical shape. A disk writes whole
@@ -7,7 +7,7 @@
 //! only zeros follow after some byte.
 //!
 //! The first unreadable entry is a **tear** if all of these conditions hold. Otherwise it is
-//! **damage**.
+//! **corruption**.
 //!
 //! 1. A part of the entry is lost. Either one of its sectors contains only zeros, from the start of
 //!    the entry or of the sector, or the entry ends in zeros or at the end of the file. A flipped
@@ -243,7 +243,7 @@ impl LogScanner {
                     }
                 }
                 LogEntry::Empty => break "zeros stand before bytes that are not zero",
-                LogEntry::Damaged { what } => break what,
+                LogEntry::Corrupt { what } => break what,
             }
         };
         let offset = self.stream.offset();
@@ -269,7 +269,7 @@ impl LogScanner {
             }
             LogEntry::Incomplete { .. } => "the entry's end is missing",
             LogEntry::Empty => "zeros stand before bytes that are not zero",
-            LogEntry::Damaged { what } => what,
+            LogEntry::Corrupt { what } => what,
         };
         let found = self.classify_bad_entry(&bytes, offset, what);
         self.resume_after(&found, &bytes, offset);

@@ -272,7 +272,7 @@ impl LogWriter {
     /// Makes the flushed mark durable, which takes one more sync. Call this when no transaction is
     /// waiting.
     ///
-    /// After a power cut, recovery uses the mark to distinguish a damaged entry that was
+    /// After a power cut, recovery uses the mark to distinguish a corrupt entry that was
     /// acknowledged from a torn one.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! Distinguishes damage from mistakes of the configuration.
+//! Distinguishes corruption from mistakes of the configuration.
 //!
 //! A repair would hide such a mistake, and a rolling restart would then repeat it on all members.
 
@@ -10,7 +10,7 @@ use zk_proto::quorum::HistoryStage;
 
 use crate::directories::DataDirectories;
 use crate::epochs::read_epoch_file;
-use crate::log::flushed_mark::{is_mark_damaged, read_mark};
+use crate::log::flushed_mark::{is_mark_corrupt, read_mark};
 use crate::{IoError, IoOp, RecoverError, atomic, history_files, names};
 
 /// The magic numbers of logs and snapshots. The version of the format follows them.
@@ -25,8 +25,8 @@ pub(super) fn check_member_files(dirs: &DataDirectories) -> Result<(), RecoverEr
     let fs = &*dirs.fs;
     let fault = |what| Err(RecoverError::MemberFiles { what });
     let mark = dirs.log_dir.join(names::FLUSHED_MARK_FILE);
-    if is_mark_damaged(fs, &dirs.log_dir)? {
-        return fault(format!("{} is damaged", mark.display()));
+    if is_mark_corrupt(fs, &dirs.log_dir)? {
+        return fault(format!("{} is corrupt", mark.display()));
     }
     let tag = history_files::read_tag(dirs)?;
     if tag.is_none_or(|tag| tag.stage != HistoryStage::Established) {
@@ -60,14 +60,14 @@ pub(super) fn check_member_files(dirs: &DataDirectories) -> Result<(), RecoverEr
     Ok(())
 }
 
-/// Whether damaged or lost files are the cause of `error`. Fails if a log or snapshot is unreadable
+/// Whether corrupt or lost files are the cause of `error`. Fails if a log or snapshot is unreadable
 /// for another reason: recovery skips such a snapshot, and reports only the consequence.
-pub(super) fn is_damage(dirs: &DataDirectories, error: &RecoverError) -> Result<bool, IoError> {
-    let is_damage = match error {
+pub(super) fn is_corruption(dirs: &DataDirectories, error: &RecoverError) -> Result<bool, IoError> {
+    let is_corruption = match error {
         // The operator wants the data of a backup here, and not that of a leader.
         RecoverError::UnfinishedRestore { .. } => false,
         RecoverError::NoValidSnapshot { .. }
-        | RecoverError::Damaged { .. }
+        | RecoverError::Corrupt { .. }
         | RecoverError::Gap { .. }
         | RecoverError::ConflictingTxns { .. }
         | RecoverError::LostTxns { .. }
@@ -88,7 +88,7 @@ pub(super) fn is_damage(dirs: &DataDirectories, error: &RecoverError) -> Result<
         RecoverError::Io(error) => is_media_error(error),
     };
     // In a directory that this server has used, another version is a flipped bit.
-    Ok(is_damage && (!has_other_format_version(dirs)? || has_run_here(dirs)?))
+    Ok(is_corruption && (!has_other_format_version(dirs)? || has_run_here(dirs)?))
 }
 
 /// Whether this server has accepted the directories before. Apache's server writes none of these

@@ -1,15 +1,15 @@
-//! The start of a member that can copy the data from other voters, if its own files are damaged.
+//! The start of a member that can copy the data from other voters, if its own files are corrupt.
 //!
 //! ```text
-//! recover ── the same damage, repeatedly ──> empty and incomplete, in memory only
+//! recover ── the same corruption, repeatedly ──> empty and incomplete, in memory only
 //!    ── a leader accepts this member ──> install the empty tree, as incomplete ──> recover
 //! ```
 //!
 //! Without a leader, the files stay in place. So an operator can still correct a mistake that looks
-//! like damage on all members, such as a missing mount.
+//! like corruption on all members, such as a missing mount.
 //!
-//! After a crash, the next start finds the same damage, or completes the installation. So a member
-//! never has less data than before without the file `incomplete`.
+//! After a crash, the next start finds the same corruption, or completes the installation. So a
+//! member never has less data than before without the file `incomplete`.
 
 mod diagnosis;
 mod pending;
@@ -27,7 +27,7 @@ use crate::{
 };
 pub(crate) use pending::PendingRepair;
 
-/// A file counts as damaged if this many attempts to read it fail in the same way. A temporary
+/// A file counts as corrupt if this many attempts to read it fail in the same way. A temporary
 /// failure of shared storage would otherwise make all members give up intact data at once.
 const READ_ATTEMPTS: usize = 3;
 /// The same for an error of the device. A disk on which every fifth call fails repeats one error
@@ -39,29 +39,29 @@ pub(crate) fn recover_or_set_aside(
     dirs: &Arc<DataDirectories>,
     into: &mut impl RecoverySink,
 ) -> Result<RecoveredStorage, RecoverError> {
-    let damage = match recover_member(dirs, into) {
-        Err(error) if diagnosis::is_damage(dirs, &error)? => error,
+    let corruption = match recover_member(dirs, into) {
+        Err(error) if diagnosis::is_corruption(dirs, &error)? => error,
         result => return result,
     };
-    let attempts = match damage {
+    let attempts = match corruption {
         RecoverError::Io(_) => DEVICE_ERROR_ATTEMPTS,
         _ => READ_ATTEMPTS,
     };
     for _ in 1..attempts {
-        tracing::warn!(error = %damage, "cannot read the data; trying again");
+        tracing::warn!(error = %corruption, "cannot read the data; trying again");
         match recover_member(dirs, into) {
-            Err(error) if error.to_string() == damage.to_string() => {}
+            Err(error) if error.to_string() == corruption.to_string() => {}
             result => return result,
         }
     }
     tracing::error!(
-        error = %damage,
-        "the data is damaged; this server keeps its files and does not vote until it can copy the \
+        error = %corruption,
+        "the data is corrupt; this server keeps its files and does not vote until it can copy the \
          data from a leader"
     );
     into.begin();
     dirs.recovery_files.reset(None);
-    *dirs.pending_repair() = Some(PendingRepair::plan(dirs, &damage));
+    *dirs.pending_repair() = Some(PendingRepair::plan(dirs, &corruption));
     let report = RecoveryReport {
         from: RecoveredFrom::Empty,
         last_zxid: Zxid::ZERO,

@@ -15,19 +15,19 @@ use crate::{EpochError, RecoverError, SetAsideKind, history_files, names};
 #[derive(Debug)]
 pub(crate) struct PendingRepair {
     reason: SetAsideReason,
-    /// 0 if the file is missing or damaged.
+    /// 0 if the file is missing or corrupt.
     pub(crate) accepted_epoch: u32,
-    /// It has no tag if that file is missing or damaged.
+    /// It has no tag if that file is missing or corrupt.
     pub(crate) history: HistoryStatus,
     /// The snapshot file of the empty tree, once the server has provided it.
     pub(crate) first_snapshot: Option<Vec<u8>>,
 }
 
 impl PendingRepair {
-    pub(super) fn plan(dirs: &DataDirectories, damage: &RecoverError) -> Self {
+    pub(super) fn plan(dirs: &DataDirectories, corruption: &RecoverError) -> Self {
         let accepted_epoch = read_if_intact(|| read_epoch_file(dirs, names::ACCEPTED_EPOCH_FILE));
         Self {
-            reason: SetAsideReason::new(SetAsideKind::Damaged, damage),
+            reason: SetAsideReason::new(SetAsideKind::Corrupt, corruption),
             accepted_epoch: accepted_epoch.unwrap_or(0),
             history: HistoryStatus {
                 tag: read_if_intact(|| history_files::read_tag(dirs)),
@@ -37,7 +37,7 @@ impl PendingRepair {
         }
     }
 
-    /// Replaces the damaged files by those of an empty, incomplete member.
+    /// Replaces the corrupt files by those of an empty, incomplete member.
     ///
     /// # Panics
     /// If the server has not written its first snapshot.
@@ -59,7 +59,7 @@ impl PendingRepair {
     }
 }
 
-/// The content of a small file. `None` if the file is missing or damaged.
+/// The content of a small file. `None` if the file is missing or corrupt.
 fn read_if_intact<T>(read: impl Fn() -> Result<Option<T>, EpochError>) -> Option<T> {
     (0..READ_ATTEMPTS).find_map(|_| read().ok())?
 }

@@ -152,7 +152,7 @@ impl CommittedWrites {
                             }
                         });
                     }
-                    TxnLogItem::Damage { .. } => break,
+                    TxnLogItem::Corruption { .. } => break,
                     _ => {}
                 }
             }

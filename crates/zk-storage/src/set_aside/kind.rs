@@ -13,8 +13,8 @@ pub enum SetAsideKind {
     /// The leader lacks transactions that this server knew as committed. Only an operator removes
     /// such a copy.
     Committed = 1,
-    /// A file was damaged or missing.
-    Damaged = 2,
+    /// A file was corrupt or missing.
+    Corrupt = 2,
     /// A running server lost its files, and saved the state in its memory.
     Rescued = 3,
     /// A leader's snapshot replaced the history, and nothing indicates a loss.
@@ -30,7 +30,7 @@ impl SetAsideKind {
     /// All kinds.
     pub const ALL: [Self; 6] = [
         Self::Committed,
-        Self::Damaged,
+        Self::Corrupt,
         Self::Rescued,
         Self::Replaced,
         Self::Truncated,
@@ -50,7 +50,7 @@ impl SetAsideKind {
     pub const fn copies_max(self) -> usize {
         match self {
             Self::Replaced => 2,
-            Self::Damaged | Self::Rescued => 3,
+            Self::Corrupt | Self::Rescued => 3,
             Self::Committed | Self::Overwritten => 5,
             Self::Truncated => 10,
         }
@@ -61,7 +61,7 @@ impl fmt::Display for SetAsideKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Committed => "committed",
-            Self::Damaged => "damaged",
+            Self::Corrupt => "corrupt",
             Self::Rescued => "rescued",
             Self::Replaced => "replaced",
             Self::Truncated => "truncated",

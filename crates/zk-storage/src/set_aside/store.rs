@@ -221,8 +221,8 @@ fn log_copy(reason: &SetAsideReason, root: &Path) {
             "the leader lacks committed transactions; setting this server's data aside: examine \
              the copy with `zk set-aside`"
         ),
-        SetAsideKind::Damaged => {
-            tracing::error!(%path, reason, "setting damaged data aside: check the disk");
+        SetAsideKind::Corrupt => {
+            tracing::error!(%path, reason, "setting corrupt data aside: check the disk");
         }
         SetAsideKind::Rescued => tracing::error!(
             %path, reason,

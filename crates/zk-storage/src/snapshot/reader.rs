@@ -19,7 +19,7 @@ const FILE_TERMINATOR: [u8; 5] = [0, 0, 0, 1, b'/'];
 /// Shorter files are not snapshots, as in Apache's server (`SnapStream`, 3.9.5).
 const FILE_BYTES_MIN: u64 = 10;
 /// The reader holds a longer part in memory only after it has verified the file's checksum. A
-/// damaged length could otherwise take gigabytes.
+/// corrupt length could otherwise take gigabytes.
 const UNVERIFIED_PART_BYTES_MAX: usize = 8 << 20;
 
 /// A part of a snapshot. The parts come in this order.
@@ -42,7 +42,7 @@ pub enum SnapshotReadError {
     Invalid {
         /// Offset of the fault.
         offset: u64,
-        /// A description of the damage, for the operator.
+        /// A description of the corruption, for the operator.
         what: String,
     },
     /// The receiver rejected a part.

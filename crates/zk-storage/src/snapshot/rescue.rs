@@ -29,7 +29,7 @@ impl SnapshotStore {
         cause: &str,
     ) -> Result<(), InstallError> {
         self.write_final_state(state)?;
-        let reason = SetAsideReason::new(SetAsideKind::Damaged, cause);
+        let reason = SetAsideReason::new(SetAsideKind::Corrupt, cause);
         // The data matters more than the id: the next start gives a standalone server another one.
         let member_files = MemberFiles::read(self.dirs()).unwrap_or_else(|error| {
             tracing::warn!(%error, "saving the data without its history id");

@@ -86,7 +86,7 @@ impl SnapshotStore {
     /// file. Those of 3.8 ignore the last trailer.
     ///
     /// The file gets a temporary name first. It is synced, read back, and renamed, and then the
-    /// directory is synced. The first snapshot of a damaged member reaches the disk with its
+    /// directory is synced. The first snapshot of a corrupt member reaches the disk with its
     /// [repair](crate::Storage::recover_or_set_aside).
     ///
     /// `is_wanted` is called before each piece is written. If it returns `false`, the snapshot is

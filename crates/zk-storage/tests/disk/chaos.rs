@@ -270,7 +270,7 @@ impl ChaosRun {
         let mut storage = storage.map_err(|_| Vec::new())?;
         match storage.truncate(target) {
             Ok(()) => self.confirmed = cut,
-            Err(TruncateError::NoBaseSnapshot { .. } | TruncateError::Damaged { .. }) => {}
+            Err(TruncateError::NoBaseSnapshot { .. } | TruncateError::Corrupt { .. }) => {}
             Err(TruncateError::NotInHistory { .. }) => panic!("{target} is in the history"),
             Err(_) => return Err(vec![cut]),
         }

@@ -198,9 +198,9 @@ fn appending_after_a_gap_in_the_zxids_panics() {
 
 #[test]
 fn a_log_that_was_moved_or_deleted_rejects_transactions() {
-    type FileDamage<'a> = &'a dyn Fn(&MemoryFileSystem);
+    type FileCorruption<'a> = &'a dyn Fn(&MemoryFileSystem);
     let log = data_path("log.1");
-    let accidents: [(&str, FileDamage<'_>); 4] = [
+    let accidents: [(&str, FileCorruption<'_>); 4] = [
         ("the log is deleted", &|disk| disk.lose_file(&log)),
         ("everything is deleted", &|disk| {
             disk.paths().iter().for_each(|path| disk.lose_file(path));

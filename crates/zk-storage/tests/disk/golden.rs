@@ -210,7 +210,7 @@ fn entries_of_apache_logs_encode_to_the_same_bytes() {
                         assert_eq!(record.to_bytes(), body, "{} {record:?}", path.display());
                         entries += 1;
                     }
-                    damage @ TxnLogItem::Damage { .. } => panic!("{damage:?}"),
+                    corruption @ TxnLogItem::Corruption { .. } => panic!("{corruption:?}"),
                     TxnLogItem::Header(_) | TxnLogItem::End { .. } => {}
                 }
             }

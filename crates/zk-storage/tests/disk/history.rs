@@ -285,16 +285,16 @@ fn reading_a_purged_log_fails_with_its_name() {
 }
 
 #[test]
-fn damage_is_reported_but_a_superseded_torn_tail_is_skipped() {
+fn corruption_is_reported_but_a_superseded_torn_tail_is_skipped() {
     let disk = disk_with_three_epochs();
     let history = open_history(&disk);
     let log = data_path("log.4");
     let whole = disk.content(&log).unwrap();
-    let mut damaged = whole.clone();
-    damaged[150] ^= 1;
-    disk.put_file(&log, &damaged);
+    let mut corrupt = whole.clone();
+    corrupt[150] ^= 1;
+    disk.put_file(&log, &corrupt);
     match read_zxids(&history, 2, LAST_ZXID).unwrap_err() {
-        HistoryError::Unreadable(RecoverError::Damaged { path: by, .. }) => assert_eq!(by, log),
+        HistoryError::Unreadable(RecoverError::Corrupt { path: by, .. }) => assert_eq!(by, log),
         error => panic!("{error}"),
     }
     let mut torn = whole;

@@ -81,20 +81,20 @@ fn assert_is_installed(disk: &MemoryFileSystem, zxid: i64, what: &str) {
     }
 }
 
-/// The replaced files may be unreadable, so a leader's snapshot repairs a damaged server.
+/// The replaced files may be unreadable, so a leader's snapshot repairs a corrupt server.
 #[test]
 fn a_leaders_snapshot_replaces_files_with_unreadable_ends() {
-    for (damaged, bytes, _) in file_checksums(&disk_with_three_epochs()) {
+    for (corrupt, bytes, _) in file_checksums(&disk_with_three_epochs()) {
         let disk = disk_with_three_epochs();
         let storage = StorageServer::start(&disk).into_storage();
-        let what = damaged.display().to_string();
+        let what = corrupt.display().to_string();
         if !what.contains("/log.") && !what.contains("/snapshot.") {
             continue;
         }
         let bytes = disk
-            .content(&damaged)
+            .content(&corrupt)
             .map_or(bytes, |content| content.len());
-        assert!(disk.lose_sector(&damaged, (bytes - 1) / SECTOR_BYTES));
+        assert!(disk.lose_sector(&corrupt, (bytes - 1) / SECTOR_BYTES));
         let zxid = EPOCH_5;
         let install = receive_snapshot(storage, zxid, 5000, &mut TestState::default());
         install.unwrap().finish().unwrap();
@@ -225,11 +225,11 @@ fn a_snapshot_is_installed_in_an_empty_and_in_a_separate_log_directory() {
 fn an_unreadable_history_is_replaced() {
     let disk = disk_with_three_epochs();
     disk.lose_file(&data_path("log.4"));
-    disk.put_file(&data_path("snapshot.100000003"), b"damaged");
+    disk.put_file(&data_path("snapshot.100000003"), b"corrupt");
     let Err(StartFailure::Recover(RecoverError::Gap { .. })) =
         StorageServer::start_with(&disk, config())
     else {
-        panic!("the history is damaged")
+        panic!("the history is corrupt")
     };
     let storage = Storage::open(std::sync::Arc::new(disk.clone()), config()).unwrap();
     let zxid = EPOCH_5;
@@ -272,7 +272,7 @@ fn an_invalid_snapshot_is_rejected_with_the_offset() {
     let disk = disk_with_three_epochs();
     let whole = encode_snapshot(&leader_state());
     let (body, end) = (whole.len() - 14, whole.len());
-    // Damages the signature, then the text and the length of the first path after the root.
+    // Corrupts the signature, then the text and the length of the first path after the root.
     for (at, value, offset) in [
         (body, 1, body),
         (body + 3, 9, body),
@@ -289,7 +289,7 @@ fn an_invalid_snapshot_is_rejected_with_the_offset() {
             let error = stream
                 .chunks(piece)
                 .find_map(|bytes| install.feed(Bytes::copy_from_slice(bytes), &mut into).err());
-            match error.expect("the stream is damaged") {
+            match error.expect("the stream is corrupt") {
                 SnapshotReadError::Invalid { offset: seen, what } => {
                     assert_eq!(seen, offset as u64, "byte {at}: {what}");
                 }

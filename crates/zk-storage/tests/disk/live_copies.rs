@@ -121,7 +121,7 @@ fn a_shortened_log_is_rejected_also_in_a_copy_of_a_stopped_server() {
         file.set_len(bytes).unwrap();
         drop(file);
         match StorageServer::start_with(disk, config()) {
-            Err(StartFailure::Recover(RecoverError::Damaged { .. })) => {}
+            Err(StartFailure::Recover(RecoverError::Corrupt { .. })) => {}
             Err(error) => panic!("{error:?}"),
             Ok(_) => panic!("acknowledged transactions are gone"),
         }

@@ -1,4 +1,4 @@
-//! Tests on a simulated disk that crashes, fails and damages files.
+//! Tests on a simulated disk that crashes, fails and corrupts files.
 #![expect(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -26,8 +26,8 @@ macro_rules! campaign {
 
 mod chaos;
 mod common;
+mod corruption;
 mod crash;
-mod damage;
 mod directories;
 mod epochs;
 mod failure;

@@ -1,4 +1,4 @@
-//! A member with a damaged file starts with its whole history, or empty and marked as incomplete.
+//! A member with a corrupt file starts with its whole history, or empty and marked as incomplete.
 //! In the second case, a set-aside copy has all its logs and snapshots.
 
 use std::path::Path;
@@ -127,7 +127,7 @@ fn assert_repaired(member: &RecoveredMember, case: &str) {
     assert!(member.epochs().history().is_incomplete, "{case}");
 }
 
-fn damage(disk: &MemoryFileSystem, path: &Path, fault: &str) {
+fn corrupt(disk: &MemoryFileSystem, path: &Path, fault: &str) {
     let content = disk.content(path).unwrap();
     match fault {
         "missing" => disk.lose_file(path),
@@ -157,7 +157,7 @@ fn every_fault_in_every_file_is_repaired_or_harmless() {
             ] {
                 let (disk, name) = (intact.fork(), file_name(&path));
                 let case = format!("{name}: {fault}");
-                damage(&disk, &path, fault);
+                corrupt(&disk, &path, fault);
                 let before = data_contents(&disk);
                 let files = file_checksums(&disk);
                 let mut alone = start_without_leader(&disk, &config).expect(&case);
@@ -225,7 +225,7 @@ fn the_loss_of_a_directory_or_of_several_files_is_repaired() {
 }
 
 #[test]
-fn a_damaged_intent_and_contradicting_epochs_are_repaired() {
+fn a_corrupt_intent_and_contradicting_epochs_are_repaired() {
     for (name, content) in [
         ("intent", "ZKIN"),
         ("acceptedEpoch", "2"),
@@ -240,15 +240,15 @@ fn a_damaged_intent_and_contradicting_epochs_are_repaired() {
 campaign!(stride 23: a_crash_at_any_step_of_a_repair_loses_no_file);
 fn a_crash_at_any_step_of_a_repair_loses_no_file(stride: usize) {
     let config = config_with_log_dir("/logs");
-    let damaged = member_disk(&config);
+    let corrupt = member_disk(&config);
     // Without this log and the mark, the other files would be a valid, shorter history.
-    flip_bit(&damaged, Path::new("/logs/version-2/log.300000001"), 50);
-    damaged.power_cut(|| true);
-    let (before, complete) = (data_contents(&damaged), damaged.fork());
+    flip_bit(&corrupt, Path::new("/logs/version-2/log.300000001"), 50);
+    corrupt.power_cut(|| true);
+    let (before, complete) = (data_contents(&corrupt), corrupt.fork());
     start(&complete, &config).unwrap();
     let mut sampler = PowerCutSampler::new(stride);
     for call in 0..complete.call_count() {
-        let disk = damaged.fork();
+        let disk = corrupt.fork();
         disk.fail_at_call(call, DiskFault::PowerOff);
         start(&disk, &config).unwrap_err();
         sampler.check_survival_patterns(&disk, call, |disk, pattern| {
@@ -371,7 +371,7 @@ fn a_snapshot_without_read_permission_stops_the_member() {
 }
 
 #[test]
-fn repeated_damage_never_displaces_the_last_complete_history() {
+fn repeated_corruption_never_displaces_the_last_complete_history() {
     let disk = MemoryFileSystem::new();
     let repair = || {
         disk.put_file(&data_path("snapshot.0"), b"garbage");
@@ -385,7 +385,7 @@ fn repeated_damage_never_displaces_the_last_complete_history() {
             repair();
             let copies = set_aside_copies(&disk, &config());
             assert!(copies.contains(&complete), "{copies:?}");
-            assert!(copies.len() <= SetAsideKind::Damaged.copies_max());
+            assert!(copies.len() <= SetAsideKind::Corrupt.copies_max());
         }
     }
 }
@@ -414,18 +414,18 @@ fn the_whole_log_of_a_standalone_server_counts_as_committed() {
 #[test]
 fn a_start_renews_a_lost_mark_and_so_reveals_the_later_loss_of_any_log() {
     let intact = member_disk(&config());
-    damage(&intact, &data_path("flushed"), "zeros");
+    corrupt(&intact, &data_path("flushed"), "zeros");
     assert_eq!(start(&intact, &config()).unwrap().history, HISTORY);
     intact.power_cut(|| false);
     for zxid in HISTORY {
         let (disk, name) = (intact.fork(), format!("log.{zxid:x}"));
-        damage(&disk, &data_path(&name), "missing");
+        corrupt(&disk, &data_path(&name), "missing");
         assert_repaired(&start(&disk, &config()).unwrap(), &name);
     }
 }
 
 #[test]
-fn frequent_read_errors_at_random_calls_are_no_damage() {
+fn frequent_read_errors_at_random_calls_are_no_corruption() {
     let intact = member_disk(&config());
     let rates = FaultRates {
         read_error: 150_000,

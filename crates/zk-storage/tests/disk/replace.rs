@@ -74,7 +74,7 @@ fn callers() -> [Caller; 3] {
             name: "repair",
             prepare: |disk| disk.put_file(&data_path("currentEpoch"), b"garbage"),
             replace: repair,
-            kind: SetAsideKind::Damaged,
+            kind: SetAsideKind::Corrupt,
             result: MemberData {
                 zxids: vec![],
                 status: status(old_tag(), true),

@@ -139,7 +139,7 @@ fn a_member_that_has_lost_data_is_no_source() {
 }
 
 #[test]
-fn an_entry_that_a_server_completes_during_the_replay_is_no_damage() {
+fn an_entry_that_a_server_completes_during_the_replay_is_no_corruption() {
     let (disk, mut server) = StorageServer::on_empty_disk();
     let [log, mark] = ["log.1", "flushed"].map(data_path);
     server.append([1]);

@@ -12,7 +12,7 @@ use crate::common::{
     recovered_last_zxid, txn_record,
 };
 
-/// Reads a log without damage. Returns its zxids and its length.
+/// Reads a log without corruption. Returns its zxids and its length.
 fn read_log(disk: &MemoryFileSystem, name: &str) -> (Vec<i64>, u64) {
     let mut zxids = Vec::new();
     for item in TxnLogReader::open(disk, &data_path(name)).unwrap() {
@@ -20,7 +20,7 @@ fn read_log(disk: &MemoryFileSystem, name: &str) -> (Vec<i64>, u64) {
             TxnLogItem::Header(_) => {}
             TxnLogItem::Txn { record, .. } => zxids.push(record.unwrap().header.zxid.0),
             TxnLogItem::End { offset, zeros } => return (zxids, offset + zeros),
-            damage @ TxnLogItem::Damage { .. } => panic!("{damage:?}"),
+            corruption @ TxnLogItem::Corruption { .. } => panic!("{corruption:?}"),
         }
     }
     panic!("the log has no end")

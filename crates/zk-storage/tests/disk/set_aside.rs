@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use zk_proto::{
     Acl, ErrorCode, OpCode, Record, SnapshotNode, SnapshotSession, StatPersisted, Txn, Zxid,
 };
-use zk_storage::SetAsideKind::{self, Committed, Damaged, Replaced, Truncated};
+use zk_storage::SetAsideKind::{self, Committed, Corrupt, Replaced, Truncated};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
     JobOutcome, SetAsideCopy, SnapshotSource, Storage, StorageJob, TxnLogItem, TxnLogReader,
@@ -45,9 +45,9 @@ pub(crate) fn kinds(disk: &MemoryFileSystem) -> Vec<SetAsideKind> {
 }
 
 /// Sends TRUNC, which must fail, and then a newer snapshot without any contradiction.
-fn truncate_then_install(disk: &MemoryFileSystem, damage: impl FnOnce()) {
+fn truncate_then_install(disk: &MemoryFileSystem, corrupt: impl FnOnce()) {
     let (mut worker, snapshots) = start_worker(disk);
-    damage();
+    corrupt();
     let target = Zxid(EPOCH_3 + 2);
     worker.lend_snapshot_store(snapshots);
     let outcome = worker.perform_job(StorageJob::Truncate { target, tree: () });
@@ -106,10 +106,10 @@ fn a_truncation_of_committed_transactions_keeps_the_whole_history() {
 }
 
 #[test]
-fn damage_that_a_truncation_finds_is_repaired_without_a_restart() {
+fn corruption_that_a_truncation_finds_is_repaired_without_a_restart() {
     let disk = disk_with_three_epochs();
     truncate_then_install(&disk, || flip_bit(&disk, &data_path("log.300000001"), 50));
-    assert_eq!(kinds(&disk), [Damaged]);
+    assert_eq!(kinds(&disk), [Corrupt]);
 }
 
 #[test]

@@ -80,9 +80,9 @@ fn a_truncated_log_is_protected_by_the_mark() {
     content.truncate(last);
     disk.put_file(&log, &content);
     let Err(StartFailure::Recover(error)) = StorageServer::start_with(&disk, config()) else {
-        panic!("recovery treated a damaged acknowledged transaction as a torn tail")
+        panic!("recovery treated a corrupt acknowledged transaction as a torn tail")
     };
-    assert!(matches!(error, RecoverError::Damaged { .. }), "{error}");
+    assert!(matches!(error, RecoverError::Corrupt { .. }), "{error}");
 }
 
 #[test]
@@ -130,16 +130,16 @@ fn truncating_without_an_older_snapshot_is_rejected() {
 #[test]
 fn truncating_removes_an_unreadable_snapshot() {
     let disk = disk_with_three_epochs();
-    let mut damaged = disk.content(&data_path("snapshot.3")).unwrap();
-    damaged[40] ^= 1;
-    disk.put_file(&data_path("snapshot.3"), &damaged);
+    let mut corrupt = disk.content(&data_path("snapshot.3")).unwrap();
+    corrupt[40] ^= 1;
+    disk.put_file(&data_path("snapshot.3"), &corrupt);
     truncate(&disk, EPOCH_1 + 2).unwrap();
     assert_eq!(stored_zxids(&disk), (zxids_up_to(EPOCH_1 + 2), vec![0]));
     assert_eq!(recovered_last_zxid(&disk), EPOCH_1 + 2);
 
     let disk = disk_with_three_epochs();
     disk.lose_file(&data_path("snapshot.0"));
-    disk.put_file(&data_path("snapshot.3"), &damaged);
+    disk.put_file(&data_path("snapshot.3"), &corrupt);
     let error = truncate(&disk, EPOCH_1 + 2).unwrap_err().to_string();
     assert_contains(&error, "snapshot.3: offset");
 }
@@ -178,7 +178,7 @@ fn a_truncation_after_a_start_reads_the_log_once_and_the_snapshot_not_at_all() {
 }
 
 #[test]
-fn truncating_ignores_damage_in_the_removed_part() {
+fn truncating_ignores_corruption_in_the_removed_part() {
     let disk = disk_with_three_epochs();
     let log = data_path("log.300000001");
     let mut content = disk.content(&log).unwrap();
@@ -196,14 +196,14 @@ fn truncating_ignores_damage_in_the_removed_part() {
     flip_bit(&disk, &log, 20);
     let error = storage.truncate(Zxid(EPOCH_1 + 2)).unwrap_err();
     assert!(error.needs_snapshot(), "{error}");
-    assert_contains(&error.to_string(), "log.4 is damaged");
+    assert_contains(&error.to_string(), "log.4 is corrupt");
     assert_eq!(disk.content(&data_path("intent")), None);
 }
 
 /// Otherwise the server would stop and restart from its newest snapshot. The leader would request
 /// the same truncation, and the server would stop again.
 #[test]
-fn truncating_a_damaged_history_requires_a_snapshot_of_the_leader() {
+fn truncating_a_corrupt_history_requires_a_snapshot_of_the_leader() {
     let disk = disk_with_three_epochs();
     let mut storage = StorageServer::start(&disk).into_storage();
     assert!(disk.lose_sector(&data_path("log.4"), 0));
@@ -226,7 +226,7 @@ fn truncating_across_a_gap_of_an_apache_learner_is_rejected() {
         disk.lose_file(&data_path(name));
     }
     let mut storage = StorageServer::start(&disk).into_storage();
-    disk.put_file(&data_path("snapshot.100000003"), b"damaged since");
+    disk.put_file(&data_path("snapshot.100000003"), b"corrupt since");
     let error = storage.truncate(Zxid(EPOCH_3 + 2)).unwrap_err();
     assert!(
         matches!(error, TruncateError::NotInHistory { .. }),
@@ -327,7 +327,7 @@ fn a_disk_failure_at_any_call_leaves_the_history_unchanged_or_truncated() {
                         assert!(error.path.starts_with("/data"), "{error}");
                     }
                     // An unreadable snapshot cannot be the base.
-                    Err(TruncateError::NoBaseSnapshot { .. } | TruncateError::Damaged { .. }) => {}
+                    Err(TruncateError::NoBaseSnapshot { .. } | TruncateError::Corrupt { .. }) => {}
                     Err(error) => panic!("{what}: {error}"),
                 }
                 failures += 1;

@@ -12,7 +12,7 @@ use zk_storage::{
     SetAsideCopy, SetAsideKind, SetAsideStore, StoredHistory, TxnLogItem, TxnLogReader,
 };
 
-use crate::file_damage::DATA_DIR;
+use crate::file_corruption::DATA_DIR;
 use crate::server::SimServer;
 
 /// The path of a canary.

@@ -69,9 +69,9 @@ pub enum CoveragePoint {
     LogTorn,
     SnapshotUnreadable,
     DiskFailed,
-    /// A server started with all its transactions, although a file was damaged.
-    DamageTolerated,
-    DamageSetAside,
+    /// A server started with all its transactions, although a file was corrupt.
+    CorruptionTolerated,
+    CorruptionSetAside,
     /// The power failed during a call of the file system, before a server had its data again.
     RepairInterrupted,
     RestoreInterrupted,

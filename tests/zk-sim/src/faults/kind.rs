@@ -58,7 +58,7 @@ pub enum FaultKind {
     DiskFails,
     /// A disk is full.
     DiskFull,
-    /// A file is damaged or lost while its server is down.
+    /// A file is corrupt or lost while its server is down.
     Rot,
     /// A wall clock jumps.
     ClockJumps,

@@ -1,4 +1,5 @@
-//! Damage to a file of a server that the ensemble can do without, and power cuts during its repair.
+//! Corruption to a file of a server that the ensemble can do without, and power cuts during its
+//! repair.
 
 use std::time::Duration;
 
@@ -23,10 +24,10 @@ impl World {
         (is_possible && is_allowed && self.can_lose_data_of(index)).then_some(index)
     }
 
-    /// Kills a server, damages one of its files, and starts it again after `downtime`.
+    /// Kills a server, corruptions one of its files, and starts it again after `downtime`.
     pub(super) fn inject_rot(&mut self, index: usize, downtime: Duration) {
         let (server, ctx) = self.server_and_context(index);
-        server.damage_random_file(ctx);
+        server.corrupt_random_file(ctx);
         if self.ctx.plan.faults.has_mistakes() {
             self.maybe_interrupt_repair(index, downtime);
         }

@@ -1,4 +1,4 @@
-//! Servers lose their data: by damage, or by mistakes of the operator.
+//! Servers lose their data: by corruption, or by mistakes of the operator.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,7 +12,7 @@ use super::stages::{StageResult, WriteLocation};
 use crate::check::canaries::CanaryZnode;
 use crate::check::{CoveragePoint, InvariantChecker};
 use crate::faults::REPAIR_FAULT_TIME;
-use crate::file_damage::{DATA_DIR, VERSION_DIR};
+use crate::file_corruption::{DATA_DIR, VERSION_DIR};
 use crate::random::Random;
 use crate::schedule::ServerIndex;
 use crate::server::{CrashKind, SimServer};
@@ -45,10 +45,10 @@ impl World {
     }
 
     fn take_data_at_random(&mut self, index: usize) {
-        let is_damaged = self.ctx.random.chance(250) && self.can_lose_data_of(index);
+        let is_corrupt = self.ctx.random.chance(250) && self.can_lose_data_of(index);
         let (server, ctx) = self.server_and_context(index);
-        if is_damaged {
-            server.damage_random_file(ctx);
+        if is_corrupt {
+            server.corrupt_random_file(ctx);
             self.maybe_interrupt_repair(index, Duration::ZERO);
         } else {
             server.crash(ctx, CrashKind::ProcessKill);
@@ -101,14 +101,14 @@ impl World {
         )
     }
 
-    /// Most or all servers have a damaged file. They may stop, but all checks still apply.
-    pub(super) fn damage_majority(&mut self) -> StageResult {
+    /// Most or all servers have a corrupt file. They may stop, but all checks still apply.
+    pub(super) fn corrupt_majority(&mut self) -> StageResult {
         let mut spared = self.draw_next_minority();
         spared.retain(|_| self.ctx.random.chance(500));
         self.ctx.checker.has_lost_majority = true;
         for no in self.all_except(&spared) {
             let (server, ctx) = self.server_and_context(no.into());
-            server.damage_random_file(ctx);
+            server.corrupt_random_file(ctx);
         }
         self.crash_all();
         self.start_all();

@@ -22,7 +22,7 @@ const INCIDENT_SEED_SALT: u64 = 0x1c1d_01cd;
 #[derive(Debug, Clone, Copy)]
 enum Incident {
     MinorityLosesData,
-    MajorityIsDamaged,
+    MajorityIsCorrupt,
     MajorityLosesDisks,
     MajorityGetsOldCopies,
     ArbitraryFiles,
@@ -41,7 +41,7 @@ impl World {
         self.run_until_settled()?;
         match incident {
             Incident::MinorityLosesData => self.take_data_of_minority(),
-            Incident::MajorityIsDamaged => self.damage_majority(),
+            Incident::MajorityIsCorrupt => self.corrupt_majority(),
             Incident::MajorityLosesDisks => self.empty_majority(),
             Incident::MajorityGetsOldCopies => self.roll_back_majority(),
             Incident::ArbitraryFiles => self.mix_up_files(),
@@ -56,7 +56,7 @@ impl World {
         if !plan.faults.has_faults() || !self.apps.is_empty() || !random.chance(500) {
             return None;
         }
-        let mut possible = vec![Incident::MajorityIsDamaged, Incident::Restore];
+        let mut possible = vec![Incident::MajorityIsCorrupt, Incident::Restore];
         if !plan.is_standalone() {
             possible.extend([Incident::MinorityLosesData; 2]);
         }
@@ -77,7 +77,7 @@ impl World {
             }
         }
         Some(match random.pick(&possible) {
-            // A copy of a damaged volume would be a second fault.
+            // A copy of a corrupt volume would be a second fault.
             Incident::MajorityGetsOldCopies
                 if !self.servers.iter().all(SimServer::has_intact_volume) =>
             {

@@ -12,7 +12,7 @@ use zk_storage::{RestoreTarget, StorageConfig};
 use super::stages::{StageResult, WriteLocation};
 use crate::check::CoveragePoint;
 use crate::check::canaries::{CanaryZnode, read_backup};
-use crate::file_damage::DATA_DIR;
+use crate::file_corruption::DATA_DIR;
 use crate::server::{CrashKind, SimServer};
 use crate::world::World;
 

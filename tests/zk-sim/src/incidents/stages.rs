@@ -11,7 +11,7 @@ use crate::check::canaries::CanaryZnode;
 use crate::check::{InvariantChecker, Violation};
 use crate::client::SimClient;
 use crate::client::workload::create_persistent;
-use crate::file_damage::DATA_DIR;
+use crate::file_corruption::DATA_DIR;
 use crate::schedule::{ServerIndex, SimEvent};
 use crate::server::{CrashKind, SimServer};
 use crate::world::{HEALTH_CHECK_INTERVAL, World};

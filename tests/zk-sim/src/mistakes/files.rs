@@ -11,7 +11,7 @@ use zk_storage::{StoredHistory, WorkerHost as _};
 
 use crate::check::InvariantChecker;
 use crate::check::canaries::read_backup;
-use crate::file_damage::{DATA_DIR, VERSION_DIR, file_kind, file_name, zxid_in_name};
+use crate::file_corruption::{DATA_DIR, VERSION_DIR, file_kind, file_name, zxid_in_name};
 use crate::server::{CONFIG_DIR, CONFIG_FILE, RecoveredHistory};
 
 /// The purpose of a file.

@@ -19,7 +19,7 @@ use std::time::Duration;
 use crate::check::CoveragePoint;
 use crate::check::canaries::{CanaryZnode, read_backup};
 use crate::faults::FaultEnd;
-use crate::file_damage::{DATA_DIR, VERSION_DIR};
+use crate::file_corruption::{DATA_DIR, VERSION_DIR};
 use crate::plan::WorldPlan;
 use crate::random::Random;
 use crate::server::{CrashKind, VolumeState};

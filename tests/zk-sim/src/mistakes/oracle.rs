@@ -48,7 +48,7 @@ pub(super) enum MistakeEffect {
     /// The files prove only this transaction. The server may have promised the position, or may
     /// now claim it.
     SilentLoss(Zxid, Position),
-    /// The last three rows. Also any further change of data that was already wrong or damaged,
+    /// The last three rows. Also any further change of data that was already wrong or corrupt,
     /// because such files do not show what the server has promised.
     Unbounded,
 }

@@ -17,7 +17,7 @@ use super::disk::StorageFailure;
 use super::{CrashKind, SimServer};
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
-use crate::file_damage::DATA_DIR;
+use crate::file_corruption::DATA_DIR;
 use crate::plan::{WorldPlan, server_line};
 use crate::schedule::SimEvent;
 

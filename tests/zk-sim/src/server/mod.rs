@@ -313,12 +313,12 @@ impl SimServer {
             if ctx.checker.has_arbitrary_files || self.has_wrong_volume() {
                 return self.stop_for_operator(ctx, failure.to_string());
             }
-            if !self.has_damaged_volume() {
+            if !self.has_corrupt_volume() {
                 let id = self.id;
                 let what = format!("server {id} stops although its disk has not failed: {failure}");
                 return ctx.checker.fail_check(ctx.now, "C12", what);
             }
-            // If a running server meets the damage, its next start can still repair it.
+            // If a running server meets the corruption, its next start can still repair it.
             if self.process.is_none() {
                 return self.stop_for_operator(ctx, failure.to_string());
             }

@@ -37,7 +37,7 @@ pub(super) fn distort_settings(planted: PlantedBug, settings: &mut MemberSetting
                 *tag = HistoryTag::new(HistoryId(0), tag.stage);
             }
         }
-        PlantedBug::DamagedMemberVotes => {
+        PlantedBug::CorruptMemberVotes => {
             settings.history.is_incomplete = false;
             // The checks must find the lost writes, and not only the reads from an empty tree.
             settings.read_only_after = None;
@@ -101,7 +101,7 @@ impl SimProcess {
             }
             // An established history would make an empty member abstain.
             (
-                PlantedBug::DamagedMemberVotes,
+                PlantedBug::CorruptMemberVotes,
                 Input::Quorum(QuorumInput::Vote { notification, .. }),
             ) => {
                 let report = notification.history.as_mut();

@@ -63,7 +63,7 @@ impl FileSystem for SyncSkippingDisk {
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let deleted_copies = match self.planted_bug {
-            PlantedBug::DamagedFilesDeleted => ".damaged/",
+            PlantedBug::CorruptFilesDeleted => ".corrupt/",
             PlantedBug::CommittedFilesDeleted => ".committed/",
             _ => return self.disk.rename(from, to),
         };

@@ -1,8 +1,8 @@
 //! The facts that the world knows about the volume of a server, and the checks that follow.
 //!
-//! - A server starts from damaged files with everything that it had flushed, or it sets all of
+//! - A server starts from corrupt files with everything that it had flushed, or it sets all of
 //!   them aside. It then serves no client until it has a leader's data.
-//! - A server never treats intact files as damaged.
+//! - A server never treats intact files as corrupt.
 //! - A server stops only on a wrong volume, or if most servers have lost their data. Only in that
 //!   case may it report that a leader lacks committed transactions.
 
@@ -17,8 +17,8 @@ use zk_storage::memory::{FaultRates, MemoryFileSystem};
 use super::{CrashKind, RecoveredHistory, SimServer};
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
-use crate::file_damage::{
-    DATA_DIR, FileDamage, data_files, file_kind, is_purgeable, used_bits, zxid_in_name,
+use crate::file_corruption::{
+    DATA_DIR, FileCorruption, data_files, file_kind, is_purgeable, used_bits, zxid_in_name,
 };
 use crate::mistakes::ServerFiles;
 
@@ -29,16 +29,16 @@ pub(crate) enum VolumeState {
     Unsynchronized,
     /// The volume has everything that the server has acknowledged.
     Intact,
-    /// A file is damaged, and the server has not started since.
-    Damaged {
+    /// A file is corrupt, and the server has not started since.
+    Corrupt {
         flushed_zxid: Zxid,
         /// The logs and snapshots up to that transaction, unless a purge would delete them.
         files: Vec<PathBuf>,
     },
-    /// The server has found the damage. It must keep these logs and snapshots.
+    /// The server has found the corruption. It must keep these logs and snapshots.
     Repairing { files: Vec<PathBuf> },
-    /// The server has started without the damaged file. It may still need that file later.
-    LatentDamage,
+    /// The server has started without the corrupt file. It may still need that file later.
+    LatentCorruption,
     /// The operator has changed files, and the server has not started since. It must start with
     /// this transaction or a later one, unless it does not vote.
     Tampered { flushed_zxid: Zxid },
@@ -59,10 +59,10 @@ impl SimServer {
         matches!(self.volume, VolumeState::Wrong { .. })
     }
 
-    pub(crate) fn has_damaged_volume(&self) -> bool {
+    pub(crate) fn has_corrupt_volume(&self) -> bool {
         matches!(
             self.volume,
-            VolumeState::Damaged { .. } | VolumeState::LatentDamage
+            VolumeState::Corrupt { .. } | VolumeState::LatentCorruption
         )
     }
 
@@ -117,9 +117,9 @@ impl SimServer {
         self.write_my_id();
     }
 
-    /// Kills the server and damages one file. Does nothing unless the volume is intact and its
+    /// Kills the server and corrupts one file. Does nothing unless the volume is intact and its
     /// newest transaction is certain.
-    pub(crate) fn damage_random_file(&mut self, ctx: &mut SimContext) {
+    pub(crate) fn corrupt_random_file(&mut self, ctx: &mut SimContext) {
         let Some(flushed_zxid) = self.flushed_zxid().filter(|_| self.has_intact_volume()) else {
             return;
         };
@@ -134,20 +134,23 @@ impl SimServer {
             paths.retain(|path| zxid_in_name(path).is_none_or(|zxid| Some(zxid) >= newest));
         }
         let path = paths.swap_remove(ctx.random.index(paths.len()));
-        let damage = ctx.random.pick(&FileDamage::ALL);
+        let corruption = ctx.random.pick(&FileCorruption::ALL);
         let bit = ctx.random.index(used_bits(&self.disk, &path));
         ctx.trace_server(self.index, || {
-            format!("damage to {}: {damage:?} at bit {bit}", path.display())
+            format!(
+                "corruption to {}: {corruption:?} at bit {bit}",
+                path.display()
+            )
         });
-        damage.apply(&self.disk, &path, bit);
-        self.record_damage(flushed_zxid);
+        corruption.apply(&self.disk, &path, bit);
+        self.record_corruption(flushed_zxid);
     }
 
-    pub(crate) fn record_damage(&mut self, flushed_zxid: Zxid) {
+    pub(crate) fn record_corruption(&mut self, flushed_zxid: Zxid) {
         let mut files = data_files(&self.disk);
         files.retain(|path| zxid_in_name(path).is_some_and(|zxid| zxid <= flushed_zxid));
         files.retain(|path| !is_purgeable(&self.disk, path));
-        self.volume = VolumeState::Damaged {
+        self.volume = VolumeState::Corrupt {
             flushed_zxid,
             files,
         };
@@ -157,18 +160,19 @@ impl SimServer {
     pub(super) fn check_volume_at_start(&mut self, ctx: &mut SimContext, last: Zxid) {
         let has_no_data = self.is_incomplete() && last == Zxid::ZERO;
         match (&self.volume, has_no_data) {
-            (VolumeState::Damaged { files, .. }, true) => {
+            (VolumeState::Corrupt { files, .. }, true) => {
                 self.volume = VolumeState::Repairing {
                     files: files.clone(),
                 };
             }
-            (VolumeState::Damaged { flushed_zxid, .. }, false) => {
+            (VolumeState::Corrupt { flushed_zxid, .. }, false) => {
                 if last < *flushed_zxid {
                     let what = format!("starts with {last}, but had flushed {flushed_zxid}");
                     self.fail_volume_check(ctx, &what);
                 }
-                ctx.checker.record_coverage(CoveragePoint::DamageTolerated);
-                self.volume = VolumeState::LatentDamage;
+                ctx.checker
+                    .record_coverage(CoveragePoint::CorruptionTolerated);
+                self.volume = VolumeState::LatentCorruption;
             }
             (VolumeState::Tampered { flushed_zxid }, _) => {
                 if last < *flushed_zxid && !self.is_incomplete() {
@@ -177,7 +181,7 @@ impl SimServer {
                 }
                 self.volume = VolumeState::Unsynchronized;
             }
-            (VolumeState::LatentDamage, true) => self.volume = VolumeState::Unsynchronized,
+            (VolumeState::LatentCorruption, true) => self.volume = VolumeState::Unsynchronized,
             (VolumeState::Intact, true) => self.fail_volume_check(ctx, "gives up intact data"),
             _ => {}
         }
@@ -192,7 +196,7 @@ impl SimServer {
         if read.set_aside == Some(SetAsideKind::Committed) && !ctx.checker.has_lost_majority {
             self.fail_volume_check(ctx, "reports that the leader lacks committed transactions");
         }
-        if read.set_aside == Some(SetAsideKind::Replaced) && self.has_damaged_volume() {
+        if read.set_aside == Some(SetAsideKind::Replaced) && self.has_corrupt_volume() {
             self.volume = VolumeState::Unsynchronized;
         }
     }
@@ -211,19 +215,20 @@ impl SimServer {
             .is_none_or(|status| status.stage() == Some(HistoryStage::Established));
         if is_established
             && self.is_serving(&ctx.plan)
-            && !self.has_damaged_volume()
+            && !self.has_corrupt_volume()
             && !self.has_wrong_volume()
         {
             if matches!(self.volume, VolumeState::Repairing { .. }) {
-                ctx.checker.record_coverage(CoveragePoint::DamageSetAside);
+                ctx.checker
+                    .record_coverage(CoveragePoint::CorruptionSetAside);
             }
-            self.check_damaged_files_kept(ctx);
+            self.check_corrupt_files_kept(ctx);
             self.volume = VolumeState::Intact;
         }
     }
 
-    fn check_damaged_files_kept(&self, ctx: &mut SimContext) {
-        let (VolumeState::Damaged { files, .. } | VolumeState::Repairing { files }) = &self.volume
+    fn check_corrupt_files_kept(&self, ctx: &mut SimContext) {
+        let (VolumeState::Corrupt { files, .. } | VolumeState::Repairing { files }) = &self.volume
         else {
             return;
         };
@@ -251,7 +256,7 @@ impl SimServer {
             );
         }
         self.crash(ctx, CrashKind::ProcessKill);
-        self.check_damaged_files_kept(ctx);
+        self.check_corrupt_files_kept(ctx);
         self.stop_reason = Some(reason);
     }
 

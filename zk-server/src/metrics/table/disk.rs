@@ -57,10 +57,10 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         Some((&view.stats.set_aside.committed_copies).into())
     })
     .help("set-aside copies with commits that a leader lacked"),
-    gauge("set_aside_damaged_copies", |view| {
-        Some((&view.stats.set_aside.damaged_copies).into())
+    gauge("set_aside_corrupt_copies", |view| {
+        Some((&view.stats.set_aside.corrupt_copies).into())
     })
-    .help("set-aside copies of damaged files"),
+    .help("set-aside copies of corrupt files"),
     gauge("set_aside_bytes", |view| {
         Some((&view.stats.set_aside.bytes).into())
     })

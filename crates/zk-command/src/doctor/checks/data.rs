@@ -116,17 +116,17 @@ pub(super) fn check_file_system(examination: &EnsembleExamination, outcome: &mut
 pub(super) fn check_set_aside(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
     let counts = outcome.read_all(&examination.survey, |server| {
         let committed: u64 = server.metric("set_aside_committed_copies")?;
-        Ok([committed, server.metric("set_aside_damaged_copies")?])
+        Ok([committed, server.metric("set_aside_corrupt_copies")?])
     });
-    for (server, [committed, damaged]) in counts {
+    for (server, [committed, corrupt]) in counts {
         if committed > 0 {
             let found = "it has kept committed writes that the ensemble has lost";
             let advice = "Run zk set-aside list on that server, and get the writes back.";
             outcome.add_at(server, Problem, found, advice);
         }
-        if damaged > 0 {
+        if corrupt > 0 {
             let advice = "Check its disk. Then remove the copy with zk set-aside.";
-            outcome.add_at(server, Warning, "it has found damaged files", advice);
+            outcome.add_at(server, Warning, "it has found corrupt files", advice);
         }
     }
 }

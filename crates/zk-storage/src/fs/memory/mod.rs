@@ -376,7 +376,7 @@ impl MemoryFileSystem {
         Some(inode.visible_content.clone())
     }
 
-    /// Creates a file or replaces its content, durably. Tests use this to simulate damage.
+    /// Creates a file or replaces its content, durably. Tests use this to simulate corruption.
     pub fn put_file(&self, path: &Path, content: &[u8]) {
         let mut disk = self.lock_state();
         let placed = Inode {

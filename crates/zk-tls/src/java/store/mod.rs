@@ -16,7 +16,7 @@ pub(crate) use pem::parse_blocks;
 
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const JCEKS_MAGIC: [u8; 4] = [0xce; 4];
-const WRONG_PASSWORD: &str = "the password is wrong, or the file is damaged";
+const WRONG_PASSWORD: &str = "the password is wrong, or the file is corrupt";
 const CONVERT_ADVICE: &str = "convert it with: keytool -importkeystore -srckeystore FILE \
     -srcstoretype TYPE -destkeystore new.p12 -deststoretype PKCS12";
 

@@ -22,7 +22,7 @@ const SHA1_WITH_3DES: &str = "1.2.840.113549.1.12.1.3";
 const SHA1_WITH_RC2_128: &str = "1.2.840.113549.1.12.1.5";
 const SHA1_WITH_RC2_40: &str = "1.2.840.113549.1.12.1.6";
 
-/// Limits for deriving one key. A damaged file could otherwise take hours, or all memory.
+/// Limits for deriving one key. A corrupt file could otherwise take hours, or all memory.
 const ITERATIONS_MAX: u32 = 1_000_000;
 /// The product of the parameters N, r and p. Each block has 128 bytes.
 const SCRYPT_BLOCKS_MAX: u64 = 1 << 21;

@@ -1,4 +1,4 @@
-//! Recovery never accepts damaged data. It either recovers the whole history, or fails with an
+//! Recovery never accepts corrupt data. It either recovers the whole history, or fails with an
 //! error that names the file.
 
 use std::convert::Infallible;
@@ -76,16 +76,16 @@ fn end_of_entries(disk: &MemoryFileSystem, log: &str) -> usize {
     }
 }
 
-fn with_damaged_file(
+fn with_corrupt_file(
     disk: &MemoryFileSystem,
     name: &str,
-    damage: impl FnOnce(&mut Vec<u8>),
+    corrupt: impl FnOnce(&mut Vec<u8>),
 ) -> MemoryFileSystem {
-    let damaged = disk.fork();
-    let mut content = damaged.content(&data_path(name)).unwrap();
-    damage(&mut content);
-    damaged.put_file(&data_path(name), &content);
-    damaged
+    let corrupt = disk.fork();
+    let mut content = corrupt.content(&data_path(name)).unwrap();
+    corrupt(&mut content);
+    corrupt.put_file(&data_path(name), &content);
+    corrupt
 }
 
 fn without_flushed_mark(disk: &MemoryFileSystem) -> MemoryFileSystem {
@@ -95,7 +95,7 @@ fn without_flushed_mark(disk: &MemoryFileSystem) -> MemoryFileSystem {
 }
 
 #[test]
-fn the_undamaged_disk_of_these_tests_recovers() {
+fn the_intact_disk_of_these_tests_recovers() {
     assert_eq!(recover_last_zxid(&intact_disk(), "").unwrap(), LAST_ZXID);
     let last = recover_last_zxid(&without_flushed_mark(&intact_disk()), "").unwrap();
     assert_eq!(last, LAST_ZXID);
@@ -109,8 +109,8 @@ fn recovery_detects_every_flipped_bit_of_a_log(stride: usize) {
     ] {
         let end = end_of_entries(&disk, "log.6");
         for bit in (0..end * 8).step_by(stride) {
-            let damaged = with_damaged_file(&disk, "log.6", |log| log[bit / 8] ^= 1 << (bit % 8));
-            let is_whole = assert_complete_or_rejected(&damaged, &format!("{marked}, bit {bit}"));
+            let corrupt = with_corrupt_file(&disk, "log.6", |log| log[bit / 8] ^= 1 << (bit % 8));
+            let is_whole = assert_complete_or_rejected(&corrupt, &format!("{marked}, bit {bit}"));
             // No server reads the database id in the header.
             let is_unread = (8..16).contains(&(bit / 8));
             assert_eq!(is_whole, is_unread, "{marked}, bit {bit}");
@@ -136,9 +136,9 @@ fn recovery_detects_a_flipped_bit_in_an_entry_that_starts_at_the_end_of_a_sector
         let end = begin + frame + txn_record(2, 600).to_bytes().len();
         assert_eq!(recover_last_zxid(&disk, "").unwrap(), 3);
         for bit in (begin * 8..end * 8).step_by(stride) {
-            let damaged = with_damaged_file(&disk, "log.1", |log| log[bit / 8] ^= 1 << (bit % 8));
+            let corrupt = with_corrupt_file(&disk, "log.1", |log| log[bit / 8] ^= 1 << (bit % 8));
             let what = format!("{bytes_before_end} bytes before the sector's end, bit {bit}");
-            assert_rejected(&damaged, &what);
+            assert_rejected(&corrupt, &what);
         }
     }
 }
@@ -150,8 +150,8 @@ fn any_changed_byte_of_a_marked_log_is_detected_or_harmless() {
     let end = end_of_entries(&disk, "log.6");
     for at in 0..end {
         for value in [0, 0xff, b'B'] {
-            let damaged = with_damaged_file(&disk, "log.6", |log| log[at] = value);
-            assert_complete_or_rejected(&damaged, &format!("byte {at} becomes {value}"));
+            let corrupt = with_corrupt_file(&disk, "log.6", |log| log[at] = value);
+            assert_complete_or_rejected(&corrupt, &format!("byte {at} becomes {value}"));
         }
     }
 }
@@ -161,13 +161,13 @@ fn a_shortened_marked_log_is_rejected() {
     let disk = intact_disk();
     let end = end_of_entries(&disk, "log.6");
     for length in 0..end {
-        let damaged = with_damaged_file(&disk, "log.6", |log| log.truncate(length));
-        assert_rejected(&damaged, &format!("cut to {length}"));
-        let damaged = with_damaged_file(&disk, "log.6", |log| log[length..].fill(0));
-        assert_rejected(&damaged, &format!("zeros from {length}"));
+        let corrupt = with_corrupt_file(&disk, "log.6", |log| log.truncate(length));
+        assert_rejected(&corrupt, &format!("cut to {length}"));
+        let corrupt = with_corrupt_file(&disk, "log.6", |log| log[length..].fill(0));
+        assert_rejected(&corrupt, &format!("zeros from {length}"));
     }
-    let damaged = with_damaged_file(&disk, "log.6", |log| log.truncate(end));
-    assert!(assert_complete_or_rejected(&damaged, "cut to its entries"));
+    let corrupt = with_corrupt_file(&disk, "log.6", |log| log.truncate(end));
+    assert!(assert_complete_or_rejected(&corrupt, "cut to its entries"));
 }
 
 #[test]
@@ -176,8 +176,8 @@ fn a_shortened_unmarked_log_keeps_the_transactions_before_the_cut() {
     let end = end_of_entries(&disk, "log.6");
     let mut seen = Vec::new();
     for length in 0..=end {
-        let damaged = with_damaged_file(&disk, "log.6", |log| log.truncate(length));
-        let last = recover_last_zxid(&damaged, &format!("cut to {length}")).unwrap();
+        let corrupt = with_corrupt_file(&disk, "log.6", |log| log.truncate(length));
+        let last = recover_last_zxid(&corrupt, &format!("cut to {length}")).unwrap();
         seen.push(last);
     }
     assert!(seen.is_sorted(), "{seen:?}");
@@ -188,7 +188,7 @@ fn a_shortened_unmarked_log_keeps_the_transactions_before_the_cut() {
 #[test]
 fn a_start_removes_a_log_without_entries_and_reuses_its_name() {
     for length in 0..64 {
-        let disk = with_damaged_file(&without_flushed_mark(&intact_disk()), "log.6", |log| {
+        let disk = with_corrupt_file(&without_flushed_mark(&intact_disk()), "log.6", |log| {
             log.truncate(length)
         });
         let mut server = StorageServer::start(&disk);
@@ -206,26 +206,26 @@ fn a_marked_log_with_zeroed_bytes_is_rejected() {
     for size in [12, 512, 4096] {
         for from in (0..end).step_by(size.min(512)) {
             let to = (from + size).min(end);
-            let damaged = with_damaged_file(&disk, "log.6", |log| log[from..to].fill(0));
+            let corrupt = with_corrupt_file(&disk, "log.6", |log| log[from..to].fill(0));
             let what = format!("zeros in {from}..{to}");
-            assert_rejected(&damaged, &what);
+            assert_rejected(&corrupt, &what);
         }
     }
 }
 
 #[test]
-fn damage_in_an_older_log_is_rejected_unless_a_snapshot_covers_it() {
+fn corruption_in_an_older_log_is_rejected_unless_a_snapshot_covers_it() {
     let disk = intact_disk();
     let mut covered = disk.clone();
     for newest_snapshot in ["snapshot.5", "snapshot.0"] {
         let end = end_of_entries(&disk, "log.1");
         for at in 0..end {
-            let damaged = with_damaged_file(&covered, "log.1", |log| log[at] ^= 0x10);
-            let is_whole = assert_complete_or_rejected(&damaged, &format!("byte {at}"));
+            let corrupt = with_corrupt_file(&covered, "log.1", |log| log[at] ^= 0x10);
+            let is_whole = assert_complete_or_rejected(&corrupt, &format!("byte {at}"));
             let is_unread = newest_snapshot == "snapshot.5" || (8..16).contains(&at);
             assert_eq!(is_whole, is_unread, "{newest_snapshot}, byte {at}");
-            let damaged = with_damaged_file(&covered, "log.1", |log| log.truncate(at));
-            let is_whole = assert_complete_or_rejected(&damaged, &format!("cut to {at}"));
+            let corrupt = with_corrupt_file(&covered, "log.1", |log| log.truncate(at));
+            let is_whole = assert_complete_or_rejected(&corrupt, &format!("cut to {at}"));
             assert_eq!(is_whole, newest_snapshot == "snapshot.5");
         }
         covered = disk.fork();
@@ -255,12 +255,12 @@ fn a_long_part_of_a_snapshot_is_read_only_from_an_intact_file() {
 }
 
 #[test]
-fn recovery_uses_an_older_snapshot_if_the_newest_is_damaged() {
+fn recovery_uses_an_older_snapshot_if_the_newest_is_corrupt() {
     let disk = intact_disk();
     let whole = disk.content(&data_path("snapshot.5")).unwrap();
     for at in 0..whole.len() {
-        let damaged = with_damaged_file(&disk, "snapshot.5", |snapshot| snapshot[at] ^= 1);
-        let server = StorageServer::start_with(&damaged, config()).unwrap();
+        let corrupt = with_corrupt_file(&disk, "snapshot.5", |snapshot| snapshot[at] ^= 1);
+        let server = StorageServer::start_with(&corrupt, config()).unwrap();
         assert_eq!(server.last_zxid(), LAST_ZXID, "byte {at}");
         let is_skipped = server.recovered.report.skipped_snapshots.len() == 1;
         // The checksum also covers the version and the database id in the header.
@@ -268,16 +268,16 @@ fn recovery_uses_an_older_snapshot_if_the_newest_is_damaged() {
         let skipped = &server.recovered.report.skipped_snapshots[0];
         assert_eq!(skipped.path, data_path("snapshot.5"));
 
-        let damaged = with_damaged_file(&disk, "snapshot.5", |snapshot| snapshot.truncate(at));
-        let last = recover_last_zxid(&damaged, &format!("cut to {at}")).unwrap();
+        let corrupt = with_corrupt_file(&disk, "snapshot.5", |snapshot| snapshot.truncate(at));
+        let last = recover_last_zxid(&corrupt, &format!("cut to {at}")).unwrap();
         assert_eq!(last, LAST_ZXID);
     }
 }
 
-/// A disk with a damaged snapshot that is newer than the logs, and the intact content of this
+/// A disk with a corrupt snapshot that is newer than the logs, and the intact content of this
 /// snapshot. A learner of Apache's server has such a directory after it received a snapshot: its
 /// logs have a gap before it.
-fn disk_with_damaged_snapshot() -> (MemoryFileSystem, Vec<u8>) {
+fn disk_with_corrupt_snapshot() -> (MemoryFileSystem, Vec<u8>) {
     let disk = intact_disk();
     disk.lose_file(&data_path("log.6"));
     disk.lose_file(&data_path("flushed"));
@@ -288,8 +288,8 @@ fn disk_with_damaged_snapshot() -> (MemoryFileSystem, Vec<u8>) {
 }
 
 #[test]
-fn a_damaged_snapshot_newer_than_the_logs_is_rejected() {
-    let (disk, sent) = disk_with_damaged_snapshot();
+fn a_corrupt_snapshot_newer_than_the_logs_is_rejected() {
+    let (disk, sent) = disk_with_corrupt_snapshot();
     match recover_last_zxid(&disk, "").unwrap_err() {
         RecoverError::LostSnapshot { path: by, last } => {
             assert_eq!((by, last), (data_path("snapshot.9"), Zxid(5)));
@@ -321,7 +321,7 @@ fn a_damaged_snapshot_newer_than_the_logs_is_rejected() {
 /// one.
 #[test]
 fn a_lost_snapshot_is_rejected_also_if_another_call_fails() {
-    let (disk, _) = disk_with_damaged_snapshot();
+    let (disk, _) = disk_with_corrupt_snapshot();
     for call in 0.. {
         let disk = disk.fork();
         disk.fail_at_call(disk.call_count() + call, DiskFault::DeviceError);
@@ -340,24 +340,24 @@ fn lost_or_emptied_files_never_cause_an_unnoticed_gap() {
     assert_eq!(files.len(), 5, "{files:?}");
     let mut starts = 0;
     for choice in 0..3_u32.pow(5) {
-        let damaged = disk.fork();
+        let corrupt = disk.fork();
         let mut is_mark_whole = true;
         let mut rest = choice;
         for file in &files {
             match rest % 3 {
                 0 => {}
-                1 => damaged.lose_file(file),
-                _ => damaged.put_file(file, b""),
+                1 => corrupt.lose_file(file),
+                _ => corrupt.put_file(file, b""),
             }
             is_mark_whole &= rest % 3 == 0 || !file.ends_with("flushed");
             rest /= 3;
         }
-        let what = format!("{choice}: {damaged:?}");
+        let what = format!("{choice}: {corrupt:?}");
         if is_mark_whole {
-            starts += u32::from(assert_complete_or_rejected(&damaged, &what));
+            starts += u32::from(assert_complete_or_rejected(&corrupt, &what));
         } else {
             // Without the mark, the newest log can be missing unnoticed. A gap is always noticed.
-            let _either = recover_last_zxid(&damaged, &what);
+            let _either = recover_last_zxid(&corrupt, &what);
         }
     }
     // Nothing lost, the log or the snapshot before the newest one lost or emptied, or both.
@@ -365,15 +365,15 @@ fn lost_or_emptied_files_never_cause_an_unnoticed_gap() {
 }
 
 #[test]
-fn random_damage_causes_no_panic_and_no_silent_loss() {
+fn random_corruption_causes_no_panic_and_no_silent_loss() {
     let disk = intact_disk();
     let mut random = XorShift(2026);
     let names = ["log.1", "log.6", "snapshot.0", "snapshot.5"];
     for round in 0..4000 {
-        let mut damaged = disk.fork();
+        let mut corrupt = disk.fork();
         for _ in 0..=random.below(3) {
             let name = names[random.below(names.len())];
-            damaged = with_damaged_file(&damaged, name, |content| {
+            corrupt = with_corrupt_file(&corrupt, name, |content| {
                 let from = random.below(content.len().max(1));
                 let to = (from + 1 + random.below(600)).min(content.len());
                 let from = from.min(to);
@@ -387,7 +387,7 @@ fn random_damage_causes_no_panic_and_no_silent_loss() {
                 }
             });
         }
-        assert_complete_or_rejected(&damaged, &format!("round {round}"));
+        assert_complete_or_rejected(&corrupt, &format!("round {round}"));
     }
 }
 
@@ -427,9 +427,9 @@ fn assert_recovery_finds_gap(disk: &MemoryFileSystem) {
 }
 
 #[track_caller]
-fn assert_recovery_finds_damage(disk: &MemoryFileSystem) {
+fn assert_recovery_finds_corruption(disk: &MemoryFileSystem) {
     let error = recover_history(disk).unwrap_err();
-    assert!(matches!(error, RecoverError::Damaged { .. }), "{error}");
+    assert!(matches!(error, RecoverError::Corrupt { .. }), "{error}");
 }
 
 /// Tears the last entry of a log: from some sector on, it contains zeros.
@@ -457,7 +457,7 @@ fn a_torn_tail_of_apache_in_an_older_log_is_skipped() {
 
     // The missing transaction is in neither log.
     let disk = disk_with_logs(&[("log.1", torn.clone()), ("log.4", encode_log(&[(4, 1)], 0))]);
-    assert_recovery_finds_damage(&disk);
+    assert_recovery_finds_corruption(&disk);
 
     // The ensemble may have dropped or acknowledged the transaction. Recovery cannot know.
     let epoch = 1 << 32;
@@ -471,7 +471,7 @@ fn a_torn_tail_of_apache_in_an_older_log_is_skipped() {
     let mut flipped = encode_log(&[(1, 10), (2, 10), (3, 2000)], 4096);
     flipped[700] ^= 1;
     let disk = disk_with_logs(&[("log.1", flipped), ("log.100000001", newer)]);
-    assert_recovery_finds_damage(&disk);
+    assert_recovery_finds_corruption(&disk);
 }
 
 /// Apache's server was killed between the header and the first transaction of the second log.
@@ -495,11 +495,11 @@ fn an_older_log_without_entries_does_not_replace_an_unreadable_transaction() {
 
     let mut flipped = whole;
     flipped[700] ^= 1;
-    assert_recovery_finds_damage(&disk_after(flipped));
+    assert_recovery_finds_corruption(&disk_after(flipped));
 
     // The name of the second log proves that the torn transaction was on disk.
     let torn = tear_last_entry(encode_log(&[(1, 10), (2, 2000)], 0));
-    assert_recovery_finds_damage(&disk_after(torn));
+    assert_recovery_finds_corruption(&disk_after(torn));
 }
 
 #[test]
@@ -540,25 +540,25 @@ fn a_torn_batch_is_cut_off_even_if_later_sectors_were_written() {
 }
 
 #[test]
-fn zeros_followed_by_more_than_a_batch_are_damage() {
+fn zeros_followed_by_more_than_a_batch_are_corruption() {
     let records: Vec<_> = (1..=20).map(|zxid| (zxid, 600_000)).collect();
-    let mut damaged = encode_log(&records, 0);
-    damaged[700_096..704_512].fill(0);
-    let disk = disk_with_logs(&[("log.1", damaged)]);
+    let mut corrupt = encode_log(&records, 0);
+    corrupt[700_096..704_512].fill(0);
+    let disk = disk_with_logs(&[("log.1", corrupt)]);
     let error = recover_history(&disk).unwrap_err().to_string();
-    assert_contains(&error, "log.1 is damaged at offset 600080");
+    assert_contains(&error, "log.1 is corrupt at offset 600080");
     assert_contains(&error, "complete transactions follow");
 }
 
 #[test]
-fn an_entry_that_reaches_beyond_the_next_one_is_damage() {
-    // A second byte is damaged too, so that no other length makes the entry complete.
-    let mut damaged = encode_log(&[(1, 10), (2, 10), (3, 10)], 4096);
+fn an_entry_that_reaches_beyond_the_next_one_is_corruption() {
+    // A second byte is corrupt too, so that no other length makes the entry complete.
+    let mut corrupt = encode_log(&[(1, 10), (2, 10), (3, 10)], 4096);
     let second = 16 + 74;
-    damaged[second + 8..second + 12].copy_from_slice(&2000_u32.to_be_bytes());
-    damaged[second + 12] = 0x55;
-    let error = recover_history(&disk_with_logs(&[("log.1", damaged)])).unwrap_err();
-    let RecoverError::Damaged { offset, .. } = &error else {
+    corrupt[second + 8..second + 12].copy_from_slice(&2000_u32.to_be_bytes());
+    corrupt[second + 12] = 0x55;
+    let error = recover_history(&disk_with_logs(&[("log.1", corrupt)])).unwrap_err();
+    let RecoverError::Corrupt { offset, .. } = &error else {
         panic!("{error}")
     };
     assert_eq!(*offset, second as u64);
@@ -613,19 +613,19 @@ fn each_newest_log_without_entries_proves_the_transactions_before_it() {
     let disk = disk_with_logs(&[cut, third_begins.clone(), epoch_begins.clone()]);
     assert_recovery_finds_gap(&disk);
 
-    // The third transaction is damaged, and no other log contains it.
+    // The third transaction is corrupt, and no other log contains it.
     let mut flipped = encode_log(&[(1, 1), (2, 1), (3, 100)], 0);
     let last = flipped.len() - 20;
     flipped[last] ^= 1;
     let disk = disk_with_logs(&[("log.1", flipped), third_begins, epoch_begins.clone()]);
-    assert_recovery_finds_damage(&disk);
+    assert_recovery_finds_corruption(&disk);
 
     // A complete transaction follows the tear, and two servers have started since then.
     let mut torn = encode_log(&[(1, 10), (2, 1500), (3, 10)], 0);
     torn[512..1024].fill(0);
     let later = ("log.200000001", encode_log(&[], 0));
     let disk = disk_with_logs(&[("log.1", torn), epoch_begins, later]);
-    assert_recovery_finds_damage(&disk);
+    assert_recovery_finds_corruption(&disk);
 }
 
 #[test]
@@ -680,7 +680,7 @@ fn a_mark_for_an_older_log_is_ignored() {
     let disk = intact_disk();
     disk.put_file(&data_path("log.d"), &encode_log(&[(13, 1), (14, 1)], 512));
     assert_eq!(recover_last_zxid(&disk, "").unwrap(), 14);
-    let newest = with_damaged_file(&disk, "log.d", |log| log.truncate(log.len() - 600));
+    let newest = with_corrupt_file(&disk, "log.d", |log| log.truncate(log.len() - 600));
     let last = recover_last_zxid(&newest, "").unwrap();
     assert_eq!(last, 12, "the tear is after the mark");
 }
@@ -695,7 +695,7 @@ fn a_renamed_log_is_rejected() {
         disk.lose_file(&data_path("log.6"));
         disk.put_file(&data_path(name), &content);
         match recover_last_zxid(&disk, name).unwrap_err() {
-            RecoverError::Damaged { path: by, what, .. } => {
+            RecoverError::Corrupt { path: by, what, .. } => {
                 assert_eq!(by, data_path(name));
                 assert!(what.starts_with("the first transaction is 0x6"), "{what}");
             }
@@ -750,7 +750,7 @@ fn logs_without_a_snapshot_are_rejected_unless_trust_empty_is_set() {
 }
 
 #[test]
-fn a_directory_with_only_damaged_snapshots_is_rejected_even_with_trust_empty() {
+fn a_directory_with_only_corrupt_snapshots_is_rejected_even_with_trust_empty() {
     let disk = intact_disk();
     disk.put_file(&data_path("snapshot.5"), b"");
     disk.put_file(&data_path("snapshot.0"), b"ZKSN");

@@ -1,4 +1,4 @@
-//! The ways in which a disk or a file system damages one file.
+//! The ways in which a disk or a file system corrupts one file.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ pub(crate) const DATA_DIR: &str = "/data";
 pub(crate) const VERSION_DIR: &str = "/data/version-2";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FileDamage {
+pub(crate) enum FileCorruption {
     FlippedBit,
     ZeroedSector,
     UnreadableSector,
@@ -22,7 +22,7 @@ pub(crate) enum FileDamage {
     Missing,
 }
 
-impl FileDamage {
+impl FileCorruption {
     pub(crate) const ALL: [Self; 7] = [
         Self::FlippedBit,
         Self::ZeroedSector,
@@ -33,10 +33,10 @@ impl FileDamage {
         Self::Missing,
     ];
 
-    /// Damages a file durably, at a bit below [`used_bits`].
+    /// Corrupts a file durably, at a bit below [`used_bits`].
     ///
     /// The epoch files have Apache's format, without a checksum. No server can detect that one
-    /// number has become another, so damage to these files never leaves a number.
+    /// number has become another, so corruption to these files never leaves a number.
     pub(crate) fn apply(self, disk: &MemoryFileSystem, path: &Path, bit: usize) {
         let mut content = disk.content(path).expect("the file exists");
         let (byte, sector) = (bit / 8, bit / 8 / SECTOR_BYTES);
@@ -91,7 +91,7 @@ pub(crate) fn file_name(path: &Path) -> &str {
 }
 
 /// Whether a purge would delete this log or snapshot. A server on a full disk may delete such a
-/// file, also before it has noticed damage.
+/// file, also before it has noticed corruption.
 pub(crate) fn is_purgeable(disk: &MemoryFileSystem, file: &Path) -> bool {
     /// The default of `autopurge.snapRetainCount`.
     const RETAINED_SNAPSHOTS: usize = 3;

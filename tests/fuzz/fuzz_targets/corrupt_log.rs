@@ -1,7 +1,7 @@
-//! A damaged log after several crashes. The server must recover all transactions that are known to
+//! A corrupt log after several crashes. The server must recover all transactions that are known to
 //! be on disk, or refuse to start. It must never lose an acknowledged transaction silently.
 //!
-//! `docs/adr/0002-torn-or-damaged.md` describes which losses recovery can detect. It always detects
+//! `docs/adr/0002-torn-or-corrupt.md` describes which losses recovery can detect. It always detects
 //! a flipped bit. It detects a cut or zeros only in the part before the flushed mark, and a power
 //! cut can set this mark back.
 #![no_main]
@@ -15,7 +15,7 @@ use zk_proto::{Record, Zxid};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{LogError, RecoverError, RecoveredStorage, Storage, StorageConfig};
 
-/// The length of the part that decides about the last crash and the damage. It comes before the
+/// The length of the part that decides about the last crash and the corruption. It comes before the
 /// actions.
 const FINAL_CRASH_INPUT_BYTES: usize = 11;
 const ACTIONS_MAX: usize = 24;
@@ -47,11 +47,11 @@ fuzz_target!(|input: &[u8]| {
     } else {
         disk.kill_process();
     }
-    let damage = damage_log(&disk, &mut end);
-    let known = match damage {
-        LogDamage::None | LogDamage::FlippedBit(..) => acknowledged,
-        LogDamage::ErasedBytes(..) if is_power_lost => synced_mark,
-        LogDamage::ErasedBytes(..) => flushed_mark,
+    let corruption = corrupt_log(&disk, &mut end);
+    let known = match corruption {
+        LogCorruption::None | LogCorruption::FlippedBit(..) => acknowledged,
+        LogCorruption::ErasedBytes(..) if is_power_lost => synced_mark,
+        LogCorruption::ErasedBytes(..) => flushed_mark,
     };
     match StorageUnderTest::start(&disk) {
         Ok(server) => {
@@ -64,11 +64,11 @@ fuzz_target!(|input: &[u8]| {
             };
             assert!(
                 last >= known,
-                "{known} was on disk, recovery ends at {last}: {how}, {damage:x?}"
+                "{known} was on disk, recovery ends at {last}: {how}, {corruption:x?}"
             );
         }
         Err(error) => {
-            assert_ne!(damage, LogDamage::None, "{error}");
+            assert_ne!(corruption, LogCorruption::None, "{error}");
             assert!(error.to_string().contains(DATA_DIR), "{error}");
         }
     }
@@ -189,23 +189,23 @@ impl StorageUnderTest {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum LogDamage {
+enum LogCorruption {
     None,
     /// The file and the position of a flipped bit.
     FlippedBit(PathBuf, usize),
     /// The file and the position from which bytes were cut off or set to zero, and the kind of
-    /// damage.
+    /// corruption.
     ErasedBytes(PathBuf, usize, u8),
 }
 
-fn damage_log(disk: &MemoryFileSystem, choices: &mut FuzzInput<'_>) -> LogDamage {
+fn corrupt_log(disk: &MemoryFileSystem, choices: &mut FuzzInput<'_>) -> LogCorruption {
     let is_log = |path: &PathBuf| {
         let name = path.file_name().unwrap().to_str().unwrap();
         name.starts_with("log.")
     };
     let logs: Vec<PathBuf> = disk.paths().into_iter().filter(is_log).collect();
     if logs.is_empty() {
-        return LogDamage::None;
+        return LogCorruption::None;
     }
     let path = &logs[choices.next_below(logs.len())];
     let mut content = disk.content(path).unwrap();
@@ -214,14 +214,14 @@ fn damage_log(disk: &MemoryFileSystem, choices: &mut FuzzInput<'_>) -> LogDamage
         .rposition(|&byte| byte != 0)
         .map_or(0, |last| last + 1);
     if written == 0 {
-        return LogDamage::None;
+        return LogCorruption::None;
     }
     let (kind, at) = (choices.next_u8() % 5, choices.next_below(written));
     match kind {
         0 => {
             content[at] ^= 1 << (choices.next_u8() % 8);
             disk.put_file(path, &content);
-            return LogDamage::FlippedBit(path.clone(), at);
+            return LogCorruption::FlippedBit(path.clone(), at);
         }
         1 => content.truncate(at),
         2 => content[at..].fill(0),
@@ -236,5 +236,5 @@ fn damage_log(disk: &MemoryFileSystem, choices: &mut FuzzInput<'_>) -> LogDamage
         }
     }
     disk.put_file(path, &content);
-    LogDamage::ErasedBytes(path.clone(), at, kind)
+    LogCorruption::ErasedBytes(path.clone(), at, kind)
 }
