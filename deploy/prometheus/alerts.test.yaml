@@ -18,8 +18,8 @@ tests:
       - {series: 'synced_followers{job="zookeeper", instance="leader"}', values: 1x30}
       - {series: 'synced_non_voting_followers{job="zookeeper", instance="leader"}', values: 0x30}
       - {series: 'digest_mismatches_count{job="zookeeper", instance="follower"}', values: 0x30}
-      - {series: 'set_aside_committed_copies{job="zookeeper", instance="leader"}', values: 0x30}
-      - {series: 'set_aside_corrupt_copies{job="zookeeper", instance="leader"}', values: 0x30}
+      - {series: 'quarantined_committed_copies{job="zookeeper", instance="leader"}', values: 0x30}
+      - {series: 'quarantined_corrupt_copies{job="zookeeper", instance="leader"}', values: 0x30}
       - {series: 'disk_space_low{job="zookeeper", instance="leader"}', values: 0x30}
       - {series: 'data_dir_free_bytes{job="zookeeper", instance="leader"}', values: 6x30}
       - {series: 'data_dir_total_bytes{job="zookeeper", instance="leader"}', values: 100x30}
@@ -58,8 +58,8 @@ tests:
       - {series: 'synced_followers{job="zookeeper", instance="leader"}', values: 2x30}
       - {series: 'synced_non_voting_followers{job="zookeeper", instance="leader"}', values: 1x30}
       - {series: 'digest_mismatches_count{job="zookeeper", instance="leader"}', values: 0+1x30}
-      - {series: 'set_aside_committed_copies{job="zookeeper", instance="leader"}', values: 1x30}
-      - {series: 'set_aside_corrupt_copies{job="zookeeper", instance="leader"}', values: 1x30}
+      - {series: 'quarantined_committed_copies{job="zookeeper", instance="leader"}', values: 1x30}
+      - {series: 'quarantined_corrupt_copies{job="zookeeper", instance="leader"}', values: 1x30}
       - {series: 'disk_space_low{job="zookeeper", instance="leader"}', values: 1x30}
       - {series: 'election_time_count{job="zookeeper", instance="leader"}', values: 0+1x30}
       - {series: 'fsynctime_sum{job="zookeeper", instance="leader"}', values: 0+50000x30}

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use zk_proto::CreateMode;
-use zk_storage::{RealFileSystem, SetAsideKind, SetAsideStore};
+use zk_storage::{QuarantineKind, QuarantineStore, RealFileSystem};
 use zk_tests::ServerKind::Ours;
 use zk_tests::{Ensemble, EnsembleSettings, GuidePage, create, read_synced_tree};
 
@@ -127,13 +127,13 @@ fn members_are_restored_one_after_the_other_and_keep_their_old_files() {
         "above the restores of earlier ensembles"
     );
     for dir in [1, 2, 3].map(|sid| ensemble.data_dir(sid)) {
-        let copies = SetAsideStore::new(Arc::new(RealFileSystem), dir, dir)
+        let copies = QuarantineStore::new(Arc::new(RealFileSystem), dir, dir)
             .list()
             .unwrap();
         assert!(
             copies
                 .iter()
-                .any(|copy| copy.kind == SetAsideKind::Overwritten)
+                .any(|copy| copy.kind == QuarantineKind::Overwritten)
         );
     }
 

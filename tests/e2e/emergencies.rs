@@ -2,7 +2,7 @@
 
 use zk_tests::{Ensemble, EnsembleSettings, GuidePage, ServerKind, read_synced_tree};
 
-use super::set_aside::corrupt_files;
+use super::quarantine::corrupt_files;
 use crate::common::{WAIT_MAX, connect, create_persistent};
 
 /// Both have the same Adler-32, so the checksums of the files do not show the change.

@@ -21,6 +21,7 @@ pub(crate) mod local_sessions;
 mod lost_disks;
 pub(crate) mod model;
 mod pages;
+pub(crate) mod quarantine;
 mod quorums;
 pub(crate) mod read_only;
 mod recipe_metrics;
@@ -28,7 +29,6 @@ pub(crate) mod reconfig;
 mod rejoin;
 pub(crate) mod replay;
 mod securing;
-pub(crate) mod set_aside;
 mod suspended_leader;
 mod tower;
 

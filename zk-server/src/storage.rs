@@ -39,8 +39,9 @@ use zk_startup::{
 };
 use zk_storage::{
     FinalState, HistoryReader, IoError, JobOutcome, LogPreparer, MARK_SYNC_IDLE_DELAY,
-    ReclaimOutcome, SetAsideCopy, SetAsideKind, SetAsideStore, SnapshotError, SnapshotFeedError,
-    SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker, VolumeReport,
+    QuarantineKind, QuarantineStore, QuarantinedCopy, ReclaimOutcome, SnapshotError,
+    SnapshotFeedError, SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker,
+    VolumeReport,
 };
 
 use crate::clock::wall_ms;
@@ -165,7 +166,7 @@ impl StorageThread {
             history,
             space,
             preparer,
-            set_aside,
+            quarantine,
         } = disk;
         let (to_final_state, final_state) = channel();
         let (to_snapshot_streams, snapshot_streams) = channel();
@@ -174,7 +175,7 @@ impl StorageThread {
         let space_thread = SpaceThread {
             reclaimer: space,
             preparer,
-            set_aside,
+            quarantine,
             stats: Arc::clone(stats),
         };
         let space = spawn("zk-space", to_loop, space_jobs, |jobs| {
@@ -539,7 +540,7 @@ impl LogThread {
         if let (Some(snapshots), Some(sender)) = (finished.returned_store, give_back) {
             sender.send(snapshots).map_err(|_| ended())?;
         }
-        // The job may have left space to free, or a set-aside copy for the metrics.
+        // The job may have left space to free, or a quarantined copy for the metrics.
         send_space_job(&self.to_space, SpaceJob::Reclaim);
         if let Some(view) = finished.snapshot {
             let write = SnapshotJob::Write(view);
@@ -719,7 +720,7 @@ impl SnapshotThread {
                 Err(RecvTimeoutError::Timeout) => continue,
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
-            // The job has added a snapshot or a set-aside copy.
+            // The job has added a snapshot or a quarantined copy.
             pause = pause.min(TIDY_INTERVAL_MIN);
         }
     }
@@ -799,7 +800,7 @@ fn report_disk_space(volumes: &[VolumeReport], stats: &ServerStats) {
         Some(volume) if !was_low => warn!(
             dir = %volume.dir.display(), available_bytes = volume.available_bytes,
             "disk space is low, and a full disk stops the server: enlarge the disk, or remove \
-             files of other programs or the copies in `zk set-aside list`"
+             files of other programs or the copies in `zk quarantine list`"
         ),
         None if was_low => info!("disk space is sufficient again"),
         Some(_) | None => {}
@@ -810,7 +811,7 @@ fn report_disk_space(volumes: &[VolumeReport], stats: &ServerStats) {
 struct SpaceThread {
     reclaimer: SpaceReclaimer,
     preparer: LogPreparer,
-    set_aside: SetAsideStore,
+    quarantine: QuarantineStore,
     stats: Arc<ServerStats>,
 }
 
@@ -846,27 +847,27 @@ impl SpaceThread {
             Ok(ReclaimOutcome::NothingToFree) => {}
             Err(error) => warn!(%error, "cannot free disk space that is no longer needed"),
         }
-        count_copies(&self.set_aside, &self.stats);
+        count_copies(&self.quarantine, &self.stats);
         IDLE_CHECK_INTERVAL
     }
 }
 
-/// Updates the metrics of the set-aside copies. An operator can remove a copy at any time.
-fn count_copies(store: &SetAsideStore, stats: &ServerStats) {
+/// Updates the metrics of the quarantined copies. An operator can remove a copy at any time.
+fn count_copies(store: &QuarantineStore, stats: &ServerStats) {
     let copies = match store.list() {
         Ok(copies) => copies,
-        Err(error) => return warn!(%error, "cannot count the set-aside copies"),
+        Err(error) => return warn!(%error, "cannot count the quarantined copies"),
     };
     let count = |kind| copies.iter().filter(|copy| copy.kind == kind).count() as u64;
-    let corrupt = count(SetAsideKind::Corrupt) + count(SetAsideKind::Rescued);
-    let stats = &stats.set_aside;
+    let corrupt = count(QuarantineKind::Corrupt) + count(QuarantineKind::Rescued);
+    let stats = &stats.quarantine;
     stats
         .committed_copies
-        .store(count(SetAsideKind::Committed), Relaxed);
+        .store(count(QuarantineKind::Committed), Relaxed);
     stats.corrupt_copies.store(corrupt, Relaxed);
     stats
         .bytes
-        .store(copies.iter().map(SetAsideCopy::bytes).sum(), Relaxed);
+        .store(copies.iter().map(QuarantinedCopy::bytes).sum(), Relaxed);
 }
 
 /// Sends a job to the space thread, unless its queue is full. A thread that falls behind writes

@@ -15,9 +15,9 @@ use crate::member::MemberVerb;
 use crate::options::GlobalOptions;
 use crate::pod::PodArgs;
 use crate::purge::PurgeArgs;
+use crate::quarantine::QuarantineVerb;
 use crate::restore::RestoreArgs;
 use crate::restore_points::RestorePointsArgs;
-use crate::set_aside::SetAsideVerb;
 use crate::shell::args::ShellVerb;
 use crate::verbs::Verb;
 use crate::with_lock::{LockArgs, RwlockArgs, SemaphoreArgs};
@@ -81,9 +81,9 @@ pub(crate) enum CliCommand {
     RestorePoints(RestorePointsArgs),
     /// Print a transaction log file and check it for corruption
     Txnlog(TxnlogArgs),
-    /// List, show or remove the data that a server has set aside
+    /// List, show or remove the data that a server has quarantined
     #[command(subcommand)]
-    SetAside(SetAsideVerb),
+    Quarantine(QuarantineVerb),
     /// Print a snapshot file and check it for corruption
     Snapshot(SnapshotArgs),
     /// Compare the znodes of two snapshot files

@@ -22,7 +22,7 @@ const GROUPS: [(&str, &str); 4] = [
     ),
     (
         "Files of a server",
-        "txnlog snapshot snapshot-top snapshot-diff restore-points set-aside purge",
+        "txnlog snapshot snapshot-top snapshot-diff restore-points quarantine purge",
     ),
 ];
 

@@ -23,12 +23,12 @@ mod parse;
 mod pod;
 mod probe;
 mod purge;
+mod quarantine;
 mod restore;
 mod restore_points;
 mod runtime;
 mod security;
 mod session;
-mod set_aside;
 mod shell;
 mod top;
 mod verbs;
@@ -106,8 +106,8 @@ fn run(cli: Cli) -> Result<u8> {
             credentials::print_digest(&args, Printer::new(options.json)).map(|()| 0)
         }
         Some(CliCommand::Bench(args)) => run_bench(&options, &args).map(|()| 0),
-        Some(CliCommand::SetAside(verb)) => {
-            set_aside::run(&verb, Printer::new(options.json)).map(|()| 0)
+        Some(CliCommand::Quarantine(verb)) => {
+            quarantine::run(&verb, Printer::new(options.json)).map(|()| 0)
         }
         Some(CliCommand::RestorePoints(args)) => {
             restore_points::run(&args, Printer::new(options.json)).map(|()| 0)

@@ -23,7 +23,7 @@ const DELETEALL_PAUSE_MS_MAX: i64 = 10_000;
 /// Options of `restore-points`.
 #[derive(Debug, Args)]
 pub(crate) struct RestorePointsArgs {
-    /// The server's dataDir, or a set-aside copy
+    /// The server's dataDir, or a quarantined copy
     source: PathBuf,
     /// The server's dataLogDir, if it differs from dataDir
     #[arg(long, value_name = "DIR")]

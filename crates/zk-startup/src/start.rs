@@ -18,8 +18,8 @@ use zk_server_core::membership::KnownMemberships;
 use zk_server_core::tree::RecoveredState;
 use zk_server_core::{Core, CoreConfig, InputTime, LocalSessions, MemberSettings};
 use zk_storage::{
-    EpochFiles, Epochs, FileSystem, HistoryReader, LogPreparer, RecoverError, RecoveredFrom,
-    RecoveryReport, SetAsideStore, SnapshotStore, SpaceReclaimer, Storage, StorageWorker,
+    EpochFiles, Epochs, FileSystem, HistoryReader, LogPreparer, QuarantineStore, RecoverError,
+    RecoveredFrom, RecoveryReport, SnapshotStore, SpaceReclaimer, Storage, StorageWorker,
     WorkerHost as _,
 };
 
@@ -117,8 +117,8 @@ pub struct StorageHandles<O: RecoveryObserver> {
     pub space: SpaceReclaimer,
     /// Fills the next log with zeros.
     pub preparer: LogPreparer,
-    /// Lists the set-aside copies.
-    pub set_aside: SetAsideStore,
+    /// Lists the quarantined copies.
+    pub quarantine: QuarantineStore,
 }
 
 impl<'a> LockedDirectories<'a> {
@@ -149,7 +149,7 @@ impl<'a> LockedDirectories<'a> {
         let mut sink = host.new_sink();
         let can_copy_data = config.membership.as_ref().is_some_and(has_other_voters);
         let recovered = if can_copy_data {
-            let recovered = self.storage.recover_or_set_aside(&mut sink);
+            let recovered = self.storage.recover_or_quarantine(&mut sink);
             recovered.map_err(member_error)?
         } else {
             self.storage.recover(&mut sink)?
@@ -206,7 +206,7 @@ impl<'a> LockedDirectories<'a> {
                 history: recovered.history,
                 space: recovered.space,
                 preparer: recovered.preparer,
-                set_aside: recovered.set_aside,
+                quarantine: recovered.quarantine,
             },
         })
     }

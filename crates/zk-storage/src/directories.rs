@@ -13,7 +13,7 @@ use crate::log::positions::LogPositions;
 use crate::recovery_files::RecoveryFiles;
 use crate::repair::PendingRepair;
 use crate::space_reclaimer::LogPaddingTrimmer;
-use crate::{FileSystem, IoError, IoOp, OpenError, SetAsideStore, StorageConfig, atomic, names};
+use crate::{FileSystem, IoError, IoOp, OpenError, QuarantineStore, StorageConfig, atomic, names};
 
 /// The directories and the state that all handles share.
 pub(crate) struct DataDirectories {
@@ -160,9 +160,9 @@ impl DataDirectories {
         })
     }
 
-    pub(crate) fn set_aside_store(&self) -> SetAsideStore {
+    pub(crate) fn quarantine_store(&self) -> QuarantineStore {
         let config = &self.config;
-        SetAsideStore::new(Arc::clone(&self.fs), &config.data_dir, &config.data_log_dir)
+        QuarantineStore::new(Arc::clone(&self.fs), &config.data_dir, &config.data_log_dir)
     }
 
     pub(crate) fn exists(&self, path: &Path) -> Result<bool, IoError> {

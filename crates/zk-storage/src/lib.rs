@@ -16,8 +16,8 @@
 //! - [`Storage::truncate`] removes the newest transactions. [`Storage::receive_snapshot`] replaces
 //!   the history. For both, the member first returns its handles ([`Storage::from_handles`]), so
 //!   that no handle can write to a history that is being changed.
-//! - [`Storage::recover_or_set_aside`] starts without data if a file is corrupt.
-//! - [`SetAsideStore`] has the data that was truncated, replaced or corrupt.
+//! - [`Storage::recover_or_quarantine`] starts without data if a file is corrupt.
+//! - [`QuarantineStore`] has the data that was truncated, replaced or corrupt.
 //!
 //! A running server uses all of this through one [`StorageWorker`], which carries out one
 //! [`StorageJob`] after another.
@@ -41,12 +41,12 @@ mod intent;
 mod log;
 mod names;
 mod purge;
+mod quarantine;
 mod recover;
 mod recovery_files;
 mod recovery_sync;
 mod repair;
 mod restore_target;
-mod set_aside;
 mod snapshot;
 mod space_reclaimer;
 mod storage;
@@ -72,9 +72,9 @@ pub use fs::{
 pub use history::{HistoryReader, LogDiff, TxnCursor};
 pub use log::{LogPreparer, LogWriter, SpaceJob, TxnLogItem, TxnLogReader};
 pub use purge::{ExternalPurge, PurgeError};
+pub use quarantine::{QuarantineKind, QuarantineStore, QuarantinedCopy};
 pub use recover::{RecoveredFrom, RecoveryReport, RecoverySink, SkippedSnapshot, TornTail};
 pub use restore_target::RestoreTarget;
-pub use set_aside::{SetAsideCopy, SetAsideKind, SetAsideStore};
 pub use snapshot::{
     FinalState, SnapshotFile, SnapshotInstall, SnapshotPart, SnapshotReadError, SnapshotSource,
     SnapshotStore, SnapshotTrailer, encode_snapshot_file, read_snapshot, send_snapshot,

@@ -58,7 +58,7 @@ use crate::names::DataFile;
 use crate::recovery_sync::{NewestLogEnd, sync_recovered_files};
 use crate::snapshot::{SnapshotReadError, looks_finished, read_snapshot};
 use crate::{
-    FileSystem, IoError, IoOp, OpenMode, RecoverError, SetAsideCopy, SinkError, SnapshotFile,
+    FileSystem, IoError, IoOp, OpenMode, QuarantinedCopy, RecoverError, SinkError, SnapshotFile,
     SnapshotPart, SnapshotTrailer, atomic, names,
 };
 
@@ -153,7 +153,7 @@ pub struct RecoveryReport {
     /// The newest transaction that is known to be committed. Later ones may be committed too.
     pub committed_zxid: Zxid,
     /// The copy with the earlier data, if a leader's snapshot has replaced it.
-    pub set_aside: Option<SetAsideCopy>,
+    pub quarantine: Option<QuarantinedCopy>,
     /// Number of transactions after the snapshot.
     pub txns: u64,
     /// Length of these transactions in the logs, in bytes.
@@ -293,7 +293,7 @@ pub(crate) fn recover(
         from,
         last_zxid: last,
         committed_zxid: mark_file.milestones.committed_zxid,
-        set_aside: None,
+        quarantine: None,
         txns,
         log_bytes,
         skipped_snapshots,

@@ -10,9 +10,9 @@ use zk_proto::{TxnDigest, Zxid};
 use crate::directories::DataDirectories;
 use crate::epochs::read_epoch_file;
 use crate::intent::{self, ChangeIntent, HistoryChange, MemberFiles};
-use crate::set_aside::SetAsideReason;
+use crate::quarantine::QuarantineReason;
 use crate::{
-    FileSystem, InstallError, IoError, OpenError, SetAsideKind, SnapshotError, SnapshotSource,
+    FileSystem, InstallError, IoError, OpenError, QuarantineKind, SnapshotError, SnapshotSource,
     SnapshotStore, StorageConfig, names,
 };
 
@@ -24,7 +24,8 @@ pub struct RestoreTarget {
 
 impl RestoreTarget {
     /// Opens the directories like [`Storage::open`](crate::Storage::open). Completes an
-    /// interrupted change if that is possible, so that one set-aside copy receives a whole history.
+    /// interrupted change if that is possible, so that one quarantined copy receives a whole
+    /// history.
     ///
     /// # Errors
     /// [`OpenError`].
@@ -52,7 +53,7 @@ impl RestoreTarget {
         newest_zxid(&self.dirs)
     }
 
-    /// Sets all present data aside, and begins the history `id` with a snapshot of `source` at
+    /// Quarantines all present data, and begins the history `id` with a snapshot of `source` at
     /// `zxid`. Everything is durable when this returns.
     ///
     /// # Errors
@@ -76,7 +77,7 @@ impl RestoreTarget {
         let mut member_files = MemberFiles::default();
         member_files.history.tag = Some(HistoryTag::new(id, HistoryStage::Unreplicated));
         let text = format!("a restore began the history {id} at {zxid}");
-        let reason = has_data.then(|| SetAsideReason::new(SetAsideKind::Overwritten, text));
+        let reason = has_data.then(|| QuarantineReason::new(QuarantineKind::Overwritten, text));
         intent::install_snapshot(&self.dirs, zxid, member_files, reason.as_ref())?;
         Ok(())
     }

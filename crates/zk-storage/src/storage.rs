@@ -8,7 +8,7 @@ use crate::directories::DataDirectories;
 use crate::log::flushed_mark::MarkFile;
 use crate::{
     EpochFiles, FileSystem, HistoryReader, IoError, LogError, LogPreparer, LogWriter, OpenError,
-    RecoverError, RecoveryReport, RecoverySink, SetAsideStore, SnapshotInstall, SnapshotStore,
+    QuarantineStore, RecoverError, RecoveryReport, RecoverySink, SnapshotInstall, SnapshotStore,
     SpaceReclaimer, StorageConfig, TruncateError, disk_space, history_files, intent, names,
     recover, repair, truncate,
 };
@@ -38,8 +38,8 @@ pub struct RecoveredStorage {
     pub space: SpaceReclaimer,
     /// Fills the next log with zeros.
     pub preparer: LogPreparer,
-    /// Lists the set-aside copies.
-    pub set_aside: SetAsideStore,
+    /// Lists the quarantined copies.
+    pub quarantine: QuarantineStore,
 }
 
 impl Storage {
@@ -85,7 +85,7 @@ impl Storage {
     }
 
     /// Removes all transactions after `target` (TRUNC) from the logs, and all snapshots that
-    /// contain one of them. A set-aside copy keeps the transactions. This refuses to remove
+    /// contain one of them. A quarantined copy keeps the transactions. This refuses to remove
     /// transactions that are known to be committed.
     ///
     /// The change is atomic. After a crash, the next [`recover`](Self::recover) finds either the
@@ -149,17 +149,17 @@ impl Storage {
     ///
     /// If a file is corrupt, missing or inconsistent, this returns an empty, incomplete history and
     /// moves no file. The accepted epoch and the history id stay if they are readable. Pass the log
-    /// and the epochs to a [`StorageWorker`](crate::StorageWorker): it sets the files aside before
+    /// and the epochs to a [`StorageWorker`](crate::StorageWorker): it quarantines the files before
     /// the first job that a leader causes.
     ///
     /// # Errors
     /// [`RecoverError`] if the cause may be the configuration, a permission, a newer file format or
     /// a temporary failure.
-    pub fn recover_or_set_aside(
+    pub fn recover_or_quarantine(
         self,
         into: &mut impl RecoverySink,
     ) -> Result<RecoveredStorage, RecoverError> {
-        repair::recover_or_set_aside(&self.dirs, into)
+        repair::recover_or_quarantine(&self.dirs, into)
     }
 
     /// Checks that no other program has deleted or cut a file of the history.
@@ -186,7 +186,7 @@ impl RecoveredStorage {
             epochs: EpochFiles::new(Arc::clone(&dirs), report.last_zxid),
             space: SpaceReclaimer::new(Arc::clone(&dirs)),
             preparer: LogPreparer::new(Arc::clone(&dirs)),
-            set_aside: dirs.set_aside_store(),
+            quarantine: dirs.quarantine_store(),
             history: HistoryReader::new(dirs),
             report,
         }

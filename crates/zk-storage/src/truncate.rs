@@ -10,10 +10,10 @@ use crate::log::flushed_mark::read_committed_zxid;
 use crate::log::scan::{LogScanner, ScannedPart};
 use crate::log::sequence::{MultiLogReader, TxnOrder, TxnSequence, oldest_needed_log};
 use crate::names::DataFile;
-use crate::set_aside::SetAsideReason;
+use crate::quarantine::QuarantineReason;
 use crate::snapshot::looks_finished;
 use crate::{
-    IoError, IoOp, RecoverError, SetAsideKind, TruncateError, atomic, names, read_snapshot,
+    IoError, IoOp, QuarantineKind, RecoverError, TruncateError, atomic, names, read_snapshot,
 };
 
 /// The most bytes of transactions that a truncation removes, because it copies them in memory. A
@@ -126,7 +126,7 @@ fn remove_txns(
     }
     let changed = cut.into_iter().chain(later.iter().map(|&log| (log, 0)));
     if let Some((first, log)) = read_txns_after(dirs, changed, target)? {
-        set_log_aside(dirs, target, first, &log)?;
+        quarantine_log(dirs, target, first, &log)?;
     }
     let change = HistoryChange::Truncate(truncation);
     let intent = ChangeIntent::new(dirs, change, snapshots, later)?;
@@ -166,14 +166,14 @@ fn read_txns_after<'a>(
 }
 
 /// Keeps the removed transactions. A crash may have erased the knowledge that they are committed.
-fn set_log_aside(
+fn quarantine_log(
     dirs: &DataDirectories,
     target: Zxid,
     first: Zxid,
     log: &[u8],
 ) -> Result<(), IoError> {
     let text = format!("the leader has this server's history only up to {target}");
-    let reason = SetAsideReason::new(SetAsideKind::Truncated, text);
+    let reason = QuarantineReason::new(QuarantineKind::Truncated, text);
     let dir = create_copy(dirs, &reason)?.files_in(&dirs.log_dir);
     dirs.fs
         .create_dir_all(&dir)

@@ -28,12 +28,12 @@ use bytes::Bytes;
 use zk_proto::Zxid;
 use zk_proto::quorum::{EnsembleConfig, HistoryStatus, HistoryTag};
 
-use crate::set_aside::SetAsideReason;
+use crate::quarantine::QuarantineReason;
 use crate::truncate::truncate_tail;
 use crate::{
-    Epochs, FinalState, InstallError, IoError, LogError, LogWriter, RecoverError, RecoveredStorage,
-    RecoveryReport, RecoverySink, SetAsideKind, SnapshotError, SnapshotInstall, SnapshotReadError,
-    SnapshotStore, SpaceJob, Storage, TruncateError,
+    Epochs, FinalState, InstallError, IoError, LogError, LogWriter, QuarantineKind, RecoverError,
+    RecoveredStorage, RecoveryReport, RecoverySink, SnapshotError, SnapshotInstall,
+    SnapshotReadError, SnapshotStore, SpaceJob, Storage, TruncateError,
 };
 
 /// The server sends [`StorageJob::SyncFlushedMark`] when nothing was appended for this long.
@@ -236,7 +236,7 @@ pub struct StorageWorker<H: WorkerHost> {
     /// The last transaction of the log that the worker closed to change the history.
     closed_log_zxid: Zxid,
     /// The finding of a failed TRUNC or DIFF. It applies to the leader's next snapshot.
-    sync_finding: Option<SetAsideReason>,
+    sync_finding: Option<QuarantineReason>,
 }
 
 impl<H: WorkerHost> StorageWorker<H> {
@@ -291,7 +291,7 @@ impl<H: WorkerHost> StorageWorker<H> {
     ///
     /// The state of a standalone server has every acknowledged write, so it becomes the history. A
     /// member may have acknowledged proposals that it has not applied, so its state becomes a
-    /// set-aside copy. So does the state of a server whose directory was replaced.
+    /// quarantined copy. So does the state of a server whose directory was replaced.
     ///
     /// # Errors
     /// [`InstallError`].
@@ -420,10 +420,10 @@ impl<H: WorkerHost> StorageWorker<H> {
     /// Notes that the leader's snapshot lacks this committed transaction.
     fn record_lost_txn(&mut self, zxid: Zxid) {
         let text = format!("the leader has another transaction with the committed zxid {zxid}");
-        self.sync_finding = Some(SetAsideReason::new(SetAsideKind::Committed, text));
+        self.sync_finding = Some(QuarantineReason::new(QuarantineKind::Committed, text));
     }
 
-    /// Sets corrupt files aside. An incomplete member stores nothing before it has a leader.
+    /// Quarantines corrupt files. An incomplete member stores nothing before it has a leader.
     fn perform_pending_repair(&mut self) -> Result<(), RecoverError> {
         let Some(log) = &mut self.log else {
             return Ok(());
@@ -446,7 +446,7 @@ impl<H: WorkerHost> StorageWorker<H> {
         let (last_zxid, result) = match truncate_tail(&dirs, target) {
             Ok(()) => (target, Ok(target)),
             Err(reason) if reason.needs_snapshot() => {
-                self.sync_finding = set_aside_reason(&reason);
+                self.sync_finding = quarantine_reason(&reason);
                 (flushed_zxid, Err(reason))
             }
             Err(source) => return Err(JobError::Truncate { target, source }),
@@ -461,7 +461,7 @@ impl<H: WorkerHost> StorageWorker<H> {
             Ok(()) => {}
             // The files may be corrupt, so the server continues with the tree that it had.
             Err(reason) if reason.needs_snapshot() => {
-                self.sync_finding = set_aside_reason(&reason);
+                self.sync_finding = quarantine_reason(&reason);
                 let handles = storage.into_handles(self.closed_log_zxid);
                 let (log, snapshots) = handles.map_err(|error| JobError::Log(error.into()))?;
                 self.log = Some(log);
@@ -553,12 +553,12 @@ impl<H: WorkerHost> StorageWorker<H> {
     }
 }
 
-/// The reason to set the history aside that a failed truncation has revealed.
-fn set_aside_reason(error: &TruncateError) -> Option<SetAsideReason> {
+/// The reason to quarantine the history that a failed truncation has revealed.
+fn quarantine_reason(error: &TruncateError) -> Option<QuarantineReason> {
     let kind = match error {
-        TruncateError::Committed { .. } => SetAsideKind::Committed,
-        TruncateError::Corrupt { .. } => SetAsideKind::Corrupt,
+        TruncateError::Committed { .. } => QuarantineKind::Committed,
+        TruncateError::Corrupt { .. } => QuarantineKind::Corrupt,
         _ => return None,
     };
-    Some(SetAsideReason::new(kind, error))
+    Some(QuarantineReason::new(kind, error))
 }

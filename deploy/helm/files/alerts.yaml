@@ -46,17 +46,17 @@ groups:
           runbook: docs/operators/alerts.md#zookeeperdatadiffers
 
       - alert: ZooKeeperLostCommittedWrites
-        expr: set_aside_committed_copies{job="zookeeper"} > 0
+        expr: quarantined_committed_copies{job="zookeeper"} > 0
         labels: {severity: critical}
         annotations:
           summary: The ensemble has lost committed writes. {{ $labels.instance }} has a copy.
           runbook: docs/operators/alerts.md#zookeeperlostcommittedwrites
 
       - alert: ZooKeeperFilesCorrupt
-        expr: set_aside_corrupt_copies{job="zookeeper"} > 0
+        expr: quarantined_corrupt_copies{job="zookeeper"} > 0
         labels: {severity: warning}
         annotations:
-          summary: The server {{ $labels.instance }} found corrupt files and set them aside.
+          summary: The server {{ $labels.instance }} found corrupt files and quarantined them.
           runbook: docs/operators/alerts.md#zookeeperfilescorrupt
 
       - alert: ZooKeeperElectsTooOften

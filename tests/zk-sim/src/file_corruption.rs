@@ -58,7 +58,7 @@ impl FileCorruption {
     }
 }
 
-/// The files with content that a server uses. Set-aside copies are not among them.
+/// The files with content that a server uses. Quarantined copies are not among them.
 pub(crate) fn data_files(disk: &MemoryFileSystem) -> Vec<PathBuf> {
     let mut paths = disk.paths();
     paths.retain(|path| path.parent() == Some(Path::new(VERSION_DIR)) && used_bits(disk, path) > 0);

@@ -69,7 +69,7 @@ pub enum PlantedBug {
     HistoryIdIgnored,
     /// A member votes although it has lost its data.
     CorruptMemberVotes,
-    /// A server deletes corrupt files instead of setting them aside.
+    /// A server deletes corrupt files instead of quarantining them.
     CorruptFilesDeleted,
     /// A server deletes committed transactions that its leader lacks.
     CommittedFilesDeleted,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 
-use crate::check::canaries::{CanaryZnode, set_aside_copies};
+use crate::check::canaries::{CanaryZnode, quarantined_copies};
 use crate::check::{CoveragePoint, Violation};
 use crate::file_corruption::{FileCorruption, data_files, file_kind, used_bits, zxid_in_name};
 use crate::incidents::StageResult;
@@ -51,7 +51,8 @@ pub struct TargetedCase {
 pub enum TargetedOutcome {
     /// All members serve all writes. None has needed the corrupt bytes.
     Tolerated,
-    /// All members serve all writes. A member has set its files aside and copied the leader's data.
+    /// All members serve all writes. A member has quarantined its files and copied the leader's
+    /// data.
     Repaired,
     /// All members have stopped and kept their files. The first one has given this reason.
     Stopped(String),
@@ -270,7 +271,7 @@ impl World {
         let has_copy = self
             .servers
             .iter()
-            .any(|server| !set_aside_copies(&server.disk).is_empty());
+            .any(|server| !quarantined_copies(&server.disk).is_empty());
         Ok(if has_copy {
             TargetedOutcome::Repaired
         } else {

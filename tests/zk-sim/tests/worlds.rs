@@ -72,7 +72,7 @@ fn a_hundred_seeds_violate_nothing_and_cover_snapshot_transfers_and_lost_data() 
     let mut missing = vec![
         CoveragePoint::RestartAfterSnap,
         CoveragePoint::MajorityLostDisks,
-        CoveragePoint::CorruptionSetAside,
+        CoveragePoint::CorruptionQuarantined,
         CoveragePoint::StoppedOnWrongVolume,
         CoveragePoint::ConfigCorrected,
         CoveragePoint::EvidentLoss,

@@ -35,7 +35,7 @@ pub(crate) struct RestoreRequest {
     pub(crate) reply: oneshot::Sender<Result<(), RestoreWriteError>>,
 }
 
-/// Sets the old files aside and writes `backup`. No instance may run. This function blocks.
+/// Quarantines the old files and writes `backup`. No instance may run. This function blocks.
 pub(crate) fn write_backup(
     backup: Backup,
     ticket: RestoreTicket,

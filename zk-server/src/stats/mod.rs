@@ -70,7 +70,7 @@ pub(crate) struct ServerStats {
     pub(crate) exceeded_limits: AtomicU64,
     pub(crate) restore_time: Distribution,
     pub(crate) startup: StartupStats,
-    pub(crate) set_aside: SetAsideStats,
+    pub(crate) quarantine: QuarantineStats,
     pub(crate) disk_space: DiskSpaceStats,
     pub(crate) quorum: QuorumStats,
 }
@@ -107,9 +107,9 @@ pub(crate) struct LogStats {
     pub(crate) propagation_latency: Distribution,
 }
 
-/// The set-aside copies on disk.
+/// The quarantined copies on disk.
 #[derive(Debug, Default)]
-pub(crate) struct SetAsideStats {
+pub(crate) struct QuarantineStats {
     pub(crate) committed_copies: AtomicU64,
     /// Copies of corrupt files, and of the memory after a loss of files.
     pub(crate) corrupt_copies: AtomicU64,

@@ -79,7 +79,7 @@ fn open_target(args: &RestoreArgs) -> anyhow::Result<(RestoreTarget, Duration)> 
     let target = RestoreTarget::open(Arc::new(RealFileSystem), storage)?;
     ensure!(
         args.overwrite || !target.has_data()?,
-        "the server of {} has data: add --overwrite to set that data aside",
+        "the server of {} has data: add --overwrite to quarantine that data",
         config.data_dir.display()
     );
     let timeout_max = config.core.session_timeout_max;

@@ -24,7 +24,7 @@ use subtree::SubtreeArgs;
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("target").required(true)))]
 pub(crate) struct RestoreArgs {
-    /// A backup file, a dataDir or a set-aside copy
+    /// A backup file, a dataDir or a quarantined copy
     source: PathBuf,
     /// Replay the transaction logs of this dataLogDir on top of the source
     #[arg(long, value_name = "DIR")]
@@ -49,7 +49,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_parser = parse_hex, value_name = "ZXID")]
     #[arg(conflicts_with_all = ["output", "subtree", "ticket"])]
     above_zxid: Option<i64>,
-    /// Set existing data of the directories aside, or replace the file of --output
+    /// Quarantine existing data of the directories, or replace the file of --output
     #[arg(long, conflicts_with = "subtree")]
     overwrite: bool,
     /// Write the state to this backup file

@@ -237,7 +237,7 @@ async fn a_restore_overwrites_only_on_request_and_keeps_the_old_data() {
         .await
         .assert_exit(1, "add --overwrite");
     let ticket = test.zk(&overwrite).await.text().trim().to_owned();
-    let copy = "version-2/set-aside.1.overwritten";
+    let copy = "version-2/quarantine.1.overwritten";
     let undo = format!("restore data/{copy} --logs logs/{copy} {target} --overwrite");
     test.zk(&format!("{undo} --ticket {ticket}"))
         .await

@@ -10,9 +10,9 @@ use super::volumes::Volumes;
 use crate::directories::DataDirectories;
 use crate::log::next_log::{next_log_path, remove_next_log};
 use crate::purge::ObsoleteFiles;
-use crate::set_aside::CopyId;
+use crate::quarantine::CopyId;
 use crate::space_reclaimer::{delete_purged_files, purged_files};
-use crate::{IoError, SetAsideCopy, names};
+use crate::{IoError, QuarantinedCopy, names};
 
 /// The files of a server at one moment.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl<'a> FileInventory<'a> {
         dirs: &'a DataDirectories,
         kept: Option<(NonZeroUsize, Zxid)>,
     ) -> Result<Self, IoError> {
-        let mut copies = dirs.set_aside_store().list()?;
+        let mut copies = dirs.quarantine_store().list()?;
         let mut history = ObsoleteFiles::default();
         if dirs.exists(&dirs.snap_dir.join(names::INTENT_FILE))? {
             // The unfinished change works on the history and on the newest copy.
@@ -50,7 +50,7 @@ impl<'a> FileInventory<'a> {
             ..SpaceUsage::default()
         };
         for copy in copies {
-            let SetAsideCopy { number, kind, .. } = copy;
+            let QuarantinedCopy { number, kind, .. } = copy;
             usage
                 .copies
                 .push((CopyId { number, kind }, sum(&copy.files)));
@@ -79,10 +79,10 @@ impl<'a> FileInventory<'a> {
                     deleted.push(next_log_path(dirs));
                 }
                 Deletion::Copy(id) => {
-                    let store = dirs.set_aside_store();
+                    let store = dirs.quarantine_store();
                     let copy = store.describe(id)?;
                     let path = copy.data_dir.display();
-                    tracing::info!(%path, "removing an earlier set-aside copy");
+                    tracing::info!(%path, "removing an earlier quarantined copy");
                     store.remove(&copy)?;
                     deleted.push(copy.data_dir);
                 }

@@ -1,7 +1,7 @@
-//! The one rule about disk space (`docs/adr/0019-set-aside-copies.md`).
+//! The one rule about disk space (`docs/adr/0019-quarantine.md`).
 //!
 //! *Spare files* are files that the server keeps for its operator and may delete: unprotected
-//! set-aside copies, and the snapshots and logs that are older than the retained snapshots. They
+//! quarantined copies, and the snapshots and logs that are older than the retained snapshots. They
 //! take at most a quarter of the space that would be free without them, on each volume.
 //!
 //! | When | Free space that the rule assumes | Function |
@@ -26,8 +26,8 @@ use zk_proto::Zxid;
 
 use crate::directories::DataDirectories;
 use crate::purge::find_intact_snapshot;
+use crate::quarantine::{CopyId, QuarantineReason};
 use crate::recover::remove_partial_snapshots;
-use crate::set_aside::{CopyId, SetAsideReason};
 use crate::{IoError, IoOp, names};
 pub(crate) use inventory::FileInventory;
 pub(crate) use policy::SpaceNeed;
@@ -56,7 +56,7 @@ pub(crate) enum SpaceUser {
     Other,
     /// The next snapshot of this history. It will take the place of the oldest retained one.
     OwnSnapshot,
-    /// A leader's snapshot. Its set-aside copy will need only the newest snapshot.
+    /// A leader's snapshot. Its quarantined copy will need only the newest snapshot.
     LeaderSnapshot,
 }
 
@@ -117,7 +117,7 @@ pub(crate) fn retry_if_full<T>(
                 tracing::error!(
                     path = %error.path.display(),
                     "the disk is full, and the server may delete nothing more: enlarge the disk, \
-                     or see `zk set-aside list` and `zk purge --dry-run`"
+                     or see `zk quarantine list` and `zk purge --dry-run`"
                 );
                 return Err(error);
             }
@@ -130,13 +130,13 @@ pub(crate) fn retry_if_full<T>(
     }
 }
 
-/// Creates the directories of a set-aside copy, in place of the copies that exceed the limit.
+/// Creates the directories of a quarantined copy, in place of the copies that exceed the limit.
 pub(crate) fn create_copy(
     dirs: &DataDirectories,
-    reason: &SetAsideReason,
+    reason: &QuarantineReason,
 ) -> Result<CopyId, IoError> {
     FileInventory::list(dirs, None)?.delete_for(SpaceNeed::Copy(reason.kind))?;
-    dirs.set_aside_store().create(reason)
+    dirs.quarantine_store().create(reason)
 }
 
 /// Frees space for the small files that complete the installation of a leader's snapshot.

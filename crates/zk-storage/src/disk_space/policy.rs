@@ -3,8 +3,8 @@
 use zk_proto::Zxid;
 
 use super::volumes::{Volume, VolumeBytes};
-use crate::SetAsideKind;
-use crate::set_aside::CopyId;
+use crate::QuarantineKind;
+use crate::quarantine::CopyId;
 
 /// Spare files take at most one part in this many of the space that would be free without them.
 const SPARE_SHARE_DIVISOR: u64 = 4;
@@ -20,9 +20,9 @@ pub(crate) enum SpaceNeed {
     FullVolume(Volume),
     /// The obsolete history has reached its age.
     Purge,
-    /// The server will make a set-aside copy of this kind.
-    Copy(SetAsideKind),
-    /// The server will set corrupt files aside. They may be those of an unfinished repair.
+    /// The server will make a quarantined copy of this kind.
+    Copy(QuarantineKind),
+    /// The server will quarantine corrupt files. They may be those of an unfinished repair.
     Repair { is_repeated: bool },
 }
 
@@ -33,7 +33,7 @@ pub(super) struct SpaceUsage {
     /// The purged files whose space is not reclaimed yet, if there are any.
     pub(super) purged: Option<VolumeBytes>,
     pub(super) has_next_log: bool,
-    /// The set-aside copies, oldest first.
+    /// The quarantined copies, oldest first.
     pub(super) copies: Vec<(CopyId, VolumeBytes)>,
     /// The obsolete snapshots with the logs that only they need, newest first.
     pub(super) snapshots: Vec<(Zxid, VolumeBytes)>,
@@ -54,7 +54,7 @@ impl SpaceUsage {
         copies.filter(|(copy, _)| !copy.kind.is_protected())
     }
 
-    fn copies_of(&self, kind: SetAsideKind) -> impl DoubleEndedIterator<Item = Deletion> {
+    fn copies_of(&self, kind: QuarantineKind) -> impl DoubleEndedIterator<Item = Deletion> {
         let copies = self
             .copies
             .iter()
@@ -77,8 +77,8 @@ pub(super) enum Deletion {
 
 /// Returns what to delete, in order. For a full volume, this is only the least valuable group.
 pub(super) fn choose_deletions(usage: &SpaceUsage, need: SpaceNeed) -> Vec<Deletion> {
-    let corrupt = usage.copies_of(SetAsideKind::Corrupt);
-    let corrupt_max = SetAsideKind::Corrupt.copies_max();
+    let corrupt = usage.copies_of(QuarantineKind::Corrupt);
+    let corrupt_max = QuarantineKind::Corrupt.copies_max();
     match need {
         SpaceNeed::SpareShare => {
             spare_files_beyond(usage, usage.available().divide(SPARE_SHARE_DIVISOR))
@@ -91,7 +91,7 @@ pub(super) fn choose_deletions(usage: &SpaceUsage, need: SpaceNeed) -> Vec<Delet
             deletions
         }
         SpaceNeed::Purge => vec![Deletion::HistoryBefore(None)],
-        SpaceNeed::Copy(SetAsideKind::Committed) => Vec::new(),
+        SpaceNeed::Copy(QuarantineKind::Committed) => Vec::new(),
         SpaceNeed::Copy(kind) => usage
             .copies_of(kind)
             .rev()
@@ -129,11 +129,11 @@ fn spare_files_beyond(usage: &SpaceUsage, mut budget: VolumeBytes) -> Vec<Deleti
 #[cfg(test)]
 mod tests {
     use super::Deletion::{HistoryBefore, NextLog, PurgedFiles};
-    use super::SetAsideKind::{Committed, Corrupt, Replaced, Truncated};
+    use super::QuarantineKind::{Committed, Corrupt, Replaced, Truncated};
     use super::SpaceNeed::{FullVolume, Purge, Repair, SpareShare};
     use super::*;
 
-    const KINDS: [SetAsideKind; 6] = [Replaced, Replaced, Corrupt, Corrupt, Corrupt, Committed];
+    const KINDS: [QuarantineKind; 6] = [Replaced, Replaced, Corrupt, Corrupt, Corrupt, Committed];
 
     fn copy_id(number: u32) -> CopyId {
         CopyId {

@@ -1,5 +1,5 @@
 //! The one way to replace a history: a snapshot, its history id and its epochs take effect
-//! together, and the old files move into a set-aside copy.
+//! together, and the old files move into a quarantined copy.
 //!
 //! | Caller | Snapshot | Id | Epochs | Kind of the copy |
 //! |---|---|---|---|---|
@@ -24,8 +24,8 @@ use crate::directories::DataDirectories;
 use crate::error::IoContext;
 use crate::log::flushed_mark::{FlushedMark, MarkFile, read_committed_zxid};
 use crate::log::milestones::HistoryMilestones;
-use crate::set_aside::{self, CopyId, SetAsideReason};
-use crate::{IoError, IoOp, RecoverError, SetAsideKind, atomic, history_files, names};
+use crate::quarantine::{self, CopyId, QuarantineReason};
+use crate::{IoError, IoOp, QuarantineKind, RecoverError, atomic, history_files, names};
 
 /// The content of the directories after a snapshot has replaced the history.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,13 +47,13 @@ pub(crate) fn install_snapshot(
     dirs: &DataDirectories,
     zxid: Zxid,
     member_files: MemberFiles,
-    reason: Option<&SetAsideReason>,
+    reason: Option<&QuarantineReason>,
 ) -> Result<Option<CopyId>, RecoverError> {
     let copy = reason
-        .map(|reason| set_aside::create_history_copy(dirs, reason))
+        .map(|reason| quarantine::create_history_copy(dirs, reason))
         .transpose()?;
     // Only in this case the new history is known to continue the old one.
-    let committed_zxid = if copy.is_some_and(|copy| copy.kind == SetAsideKind::Replaced) {
+    let committed_zxid = if copy.is_some_and(|copy| copy.kind == QuarantineKind::Replaced) {
         read_committed_zxid(&*dirs.fs, &dirs.log_dir)?
     } else {
         Zxid::ZERO
@@ -108,7 +108,7 @@ impl Installation {
         for (dir, files) in [(&dirs.log_dir, logs), (&dirs.snap_dir, snapshots)] {
             let paths = files.iter().map(|file| file.path.clone());
             match self.copy {
-                Some(copy) => set_aside::move_files(dirs, copy, dir, paths)?,
+                Some(copy) => quarantine::move_files(dirs, copy, dir, paths)?,
                 None => remove_files(dirs, dir, &files)?,
             }
         }
@@ -129,10 +129,10 @@ impl Installation {
             atomic::remove_if_exists(&*dirs.fs, &dirs.log_dir.join(names::FLUSHED_MARK_FILE))?;
             return dirs.sync_log_dir();
         };
-        set_aside::move_flushed_mark(dirs, copy)?;
+        quarantine::move_flushed_mark(dirs, copy)?;
         let snapshot = dirs.snap_dir.join(names::snapshot_name(self.zxid));
         let same_name = dirs.exists(&snapshot)?.then_some(snapshot);
-        set_aside::move_files(dirs, copy, &dirs.snap_dir, same_name)
+        quarantine::move_files(dirs, copy, &dirs.snap_dir, same_name)
     }
 }
 

@@ -301,8 +301,8 @@ mod tests {
     use zk_proto::quorum::HistoryStatus;
 
     use super::*;
-    use crate::SetAsideKind;
-    use crate::set_aside::CopyId;
+    use crate::QuarantineKind;
+    use crate::quarantine::CopyId;
 
     fn sample_intents() -> [ChangeIntent; 6] {
         let truncate = |log| {
@@ -335,7 +335,7 @@ mod tests {
                 committed_zxid: Zxid(5),
                 copy: Some(CopyId {
                     number: 7,
-                    kind: SetAsideKind::Committed,
+                    kind: QuarantineKind::Committed,
                 }),
                 member_files: MemberFiles {
                     accepted_epoch: Some(u32::MAX),

@@ -34,8 +34,8 @@ const READ_ATTEMPTS: usize = 3;
 /// three times too often.
 const DEVICE_ERROR_ATTEMPTS: usize = 8;
 
-/// See [`Storage::recover_or_set_aside`].
-pub(crate) fn recover_or_set_aside(
+/// See [`Storage::recover_or_quarantine`].
+pub(crate) fn recover_or_quarantine(
     dirs: &Arc<DataDirectories>,
     into: &mut impl RecoverySink,
 ) -> Result<RecoveredStorage, RecoverError> {
@@ -66,7 +66,7 @@ pub(crate) fn recover_or_set_aside(
         from: RecoveredFrom::Empty,
         last_zxid: Zxid::ZERO,
         committed_zxid: Zxid::ZERO,
-        set_aside: None,
+        quarantine: None,
         txns: 0,
         log_bytes: 0,
         skipped_snapshots: Vec::new(),

@@ -8,13 +8,13 @@ use crate::directories::DataDirectories;
 use crate::disk_space::{FileInventory, SpaceNeed};
 use crate::epochs::read_epoch_file;
 use crate::intent::{self, MemberFiles};
-use crate::set_aside::SetAsideReason;
-use crate::{EpochError, RecoverError, SetAsideKind, history_files, names};
+use crate::quarantine::QuarantineReason;
+use crate::{EpochError, QuarantineKind, RecoverError, history_files, names};
 
 /// The content of the directories after the repair.
 #[derive(Debug)]
 pub(crate) struct PendingRepair {
-    reason: SetAsideReason,
+    reason: QuarantineReason,
     /// 0 if the file is missing or corrupt.
     pub(crate) accepted_epoch: u32,
     /// It has no tag if that file is missing or corrupt.
@@ -27,7 +27,7 @@ impl PendingRepair {
     pub(super) fn plan(dirs: &DataDirectories, corruption: &RecoverError) -> Self {
         let accepted_epoch = read_if_intact(|| read_epoch_file(dirs, names::ACCEPTED_EPOCH_FILE));
         Self {
-            reason: SetAsideReason::new(SetAsideKind::Corrupt, corruption),
+            reason: QuarantineReason::new(QuarantineKind::Corrupt, corruption),
             accepted_epoch: accepted_epoch.unwrap_or(0),
             history: HistoryStatus {
                 tag: read_if_intact(|| history_files::read_tag(dirs)),

@@ -15,11 +15,11 @@ use crate::directories::DataDirectories;
 use crate::disk_space::{self, SpaceUser};
 use crate::intent::MemberFiles;
 use crate::log::flushed_mark::{MarkFile, read_committed_zxid};
+use crate::quarantine::{CommittedWrites, QuarantineReason};
 use crate::recover::{record_recovery_files, remove_partial_snapshots};
-use crate::set_aside::{CommittedWrites, SetAsideReason};
 use crate::{
-    InstallError, IoError, RecoverError, RecoveredFrom, RecoveredStorage, RecoveryReport,
-    RecoverySink, SetAsideCopy, SetAsideKind, Storage, intent, names,
+    InstallError, IoError, QuarantineKind, QuarantinedCopy, RecoverError, RecoveredFrom,
+    RecoveredStorage, RecoveryReport, RecoverySink, Storage, intent, names,
 };
 
 /// Number of bytes that are collected before they are written.
@@ -50,8 +50,8 @@ pub struct SnapshotInstall {
     offset: u64,
     stage: InstallStage,
     committed_writes: CommittedWrites,
-    /// Why the old history is set aside, as far as the server knows so far.
-    reason: SetAsideReason,
+    /// Why the old history is quarantined, as far as the server knows so far.
+    reason: QuarantineReason,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +76,7 @@ impl SnapshotInstall {
             lost_txn_reason(zxid, committed)
         } else {
             let text = format!("the leader's snapshot of {zxid} replaced this history");
-            SetAsideReason::new(SetAsideKind::Replaced, text)
+            QuarantineReason::new(QuarantineKind::Replaced, text)
         };
         into.begin();
         Ok(Self {
@@ -107,8 +107,8 @@ impl SnapshotInstall {
     }
 
     /// Notes why the leader's earlier TRUNC or DIFF failed.
-    pub(crate) fn explain(&mut self, reason: SetAsideReason) {
-        if self.reason.kind != SetAsideKind::Committed {
+    pub(crate) fn explain(&mut self, reason: QuarantineReason) {
+        if self.reason.kind != QuarantineKind::Committed {
             self.reason = reason;
         }
     }
@@ -173,7 +173,7 @@ impl SnapshotInstall {
                 SnapshotPart::Session(session) => into.add_session(session),
                 SnapshotPart::Acl(id, acl) => into.add_acl(id, acl),
                 SnapshotPart::Node(node) => {
-                    if self.reason.kind != SetAsideKind::Committed
+                    if self.reason.kind != QuarantineKind::Committed
                         && let Some(lost) = self.committed_writes.find_lost_txn(&node, self.zxid)
                     {
                         self.reason = lost_txn_reason(self.zxid, lost);
@@ -214,7 +214,7 @@ impl SnapshotInstall {
 
     /// Makes the snapshot durable and atomically replaces all logs and snapshots by it. After a
     /// crash, the next [`Storage::recover`] finds the old history or completes the change. The log
-    /// continues with the transaction after the snapshot. A set-aside copy keeps the old files.
+    /// continues with the transaction after the snapshot. A quarantined copy keeps the old files.
     ///
     /// The snapshot file has no digest. Apache's leaders apply transactions while they send a
     /// snapshot, so it can contain changes of later transactions. A digest would claim that the
@@ -235,7 +235,7 @@ impl SnapshotInstall {
         let Self { dirs, zxid, .. } = self;
         let bytes = self.output.finish(self.part_count, zxid, None)?;
         disk_space::make_room_for_installation(&dirs);
-        let set_aside = replace_history(&dirs, zxid, self.tag, &self.reason)?;
+        let quarantine = replace_history(&dirs, zxid, self.tag, &self.reason)?;
         let (mark, _) = MarkFile::open(&*dirs.fs, &dirs.log_dir).map_err(RecoverError::from)?;
         let report = RecoveryReport {
             from: RecoveredFrom::Snapshot {
@@ -245,7 +245,7 @@ impl SnapshotInstall {
             },
             last_zxid: zxid,
             committed_zxid: mark.milestones.committed_zxid,
-            set_aside,
+            quarantine,
             txns: 0,
             log_bytes: 0,
             skipped_snapshots: Vec::new(),
@@ -267,10 +267,10 @@ impl SnapshotInstall {
     }
 }
 
-fn lost_txn_reason(snapshot: Zxid, lost: Zxid) -> SetAsideReason {
+fn lost_txn_reason(snapshot: Zxid, lost: Zxid) -> QuarantineReason {
     let text =
         format!("the leader's snapshot of {snapshot} lacks the committed history up to {lost}");
-    SetAsideReason::new(SetAsideKind::Committed, text)
+    QuarantineReason::new(QuarantineKind::Committed, text)
 }
 
 fn encoded_signature() -> Vec<u8> {
@@ -285,11 +285,11 @@ fn replace_history(
     dirs: &DataDirectories,
     zxid: Zxid,
     tag: Option<HistoryTag>,
-    reason: &SetAsideReason,
-) -> Result<Option<SetAsideCopy>, RecoverError> {
+    reason: &QuarantineReason,
+) -> Result<Option<QuarantinedCopy>, RecoverError> {
     let snapshots = names::list_snapshots(&*dirs.fs, &dirs.snap_dir)?;
     let logs = names::list_logs(&*dirs.fs, &dirs.log_dir)?;
-    let store = dirs.set_aside_store();
+    let store = dirs.quarantine_store();
     // A member without a transaction since its last SNAP receives that snapshot at each election.
     let received = dirs.snap_dir.join(names::partial_snapshot_name(zxid));
     let is_received = |path: &Path| {
@@ -302,7 +302,7 @@ fn replace_history(
     let mut member_files = MemberFiles::read(dirs)?;
     member_files.history.tag = tag.or(member_files.history.tag);
     let copy = intent::install_snapshot(dirs, zxid, member_files, has_txns.then_some(reason))?;
-    if let Some(id) = copy.filter(|id| id.kind == SetAsideKind::Replaced)
+    if let Some(id) = copy.filter(|id| id.kind == QuarantineKind::Replaced)
         && let Some(base) = dirs.recovery_files.snapshot()
     {
         store.remove_files_before(id, base.zxid)?;

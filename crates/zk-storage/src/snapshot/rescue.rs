@@ -4,9 +4,10 @@ use zk_proto::{TxnDigest, Zxid};
 
 use crate::error::IoContext;
 use crate::intent::{self, MemberFiles};
-use crate::set_aside::{self, SetAsideReason};
+use crate::quarantine::{self, QuarantineReason};
 use crate::{
-    InstallError, IoError, IoOp, SetAsideKind, SnapshotError, SnapshotSource, SnapshotStore, names,
+    InstallError, IoError, IoOp, QuarantineKind, SnapshotError, SnapshotSource, SnapshotStore,
+    names,
 };
 
 /// The state of a server that has stopped serving, for
@@ -22,14 +23,14 @@ pub struct FinalState<'a> {
 }
 
 impl SnapshotStore {
-    /// Replaces the history by `state`, and sets the remaining files aside.
+    /// Replaces the history by `state`, and quarantines the remaining files.
     pub(crate) fn rescue_in_place(
         &self,
         state: FinalState<'_>,
         cause: &str,
     ) -> Result<(), InstallError> {
         self.write_final_state(state)?;
-        let reason = SetAsideReason::new(SetAsideKind::Corrupt, cause);
+        let reason = QuarantineReason::new(QuarantineKind::Corrupt, cause);
         // The data matters more than the id: the next start gives a standalone server another one.
         let member_files = MemberFiles::read(self.dirs()).unwrap_or_else(|error| {
             tracing::warn!(%error, "saving the data without its history id");
@@ -43,14 +44,14 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Writes `state` into a set-aside copy, and changes no other file.
+    /// Writes `state` into a quarantined copy, and changes no other file.
     pub(crate) fn rescue_into_copy(
         &self,
         state: FinalState<'_>,
         cause: &str,
     ) -> Result<(), SnapshotError> {
         self.write_final_state(state)?;
-        let reason = SetAsideReason::new(SetAsideKind::Rescued, cause);
+        let reason = QuarantineReason::new(QuarantineKind::Rescued, cause);
         Ok(self.move_into_copy(state.zxid, &reason)?)
     }
 
@@ -58,9 +59,9 @@ impl SnapshotStore {
         self.write_partial_file(state.source, state.zxid, state.digest, &|| true)
     }
 
-    fn move_into_copy(&self, zxid: Zxid, reason: &SetAsideReason) -> Result<(), IoError> {
+    fn move_into_copy(&self, zxid: Zxid, reason: &QuarantineReason) -> Result<(), IoError> {
         let dirs = self.dirs();
-        let id = set_aside::create_history_copy(dirs, reason)?;
+        let id = quarantine::create_history_copy(dirs, reason)?;
         let partial = dirs.snap_dir.join(names::partial_snapshot_name(zxid));
         let dir = id.files_in(&dirs.snap_dir);
         let renamed = dirs

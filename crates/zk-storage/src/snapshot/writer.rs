@@ -87,7 +87,7 @@ impl SnapshotStore {
     ///
     /// The file gets a temporary name first. It is synced, read back, and renamed, and then the
     /// directory is synced. The first snapshot of a corrupt member reaches the disk with its
-    /// [repair](crate::Storage::recover_or_set_aside).
+    /// [repair](crate::Storage::recover_or_quarantine).
     ///
     /// `is_wanted` is called before each piece is written. If it returns `false`, the snapshot is
     /// cancelled. Reading back cannot be cancelled.
@@ -189,7 +189,7 @@ impl SnapshotStore {
         FileInventory::list(dirs, Some((retain, kept_zxid)))?.delete_for(SpaceNeed::Purge)
     }
 
-    /// Removes unprotected set-aside copies, and snapshots and logs before the
+    /// Removes unprotected quarantined copies, and snapshots and logs before the
     /// [retained ones](crate::StorageConfig::retained_snapshots), until they take at most a quarter
     /// of the space that would be free without them. Returns a report for each volume. Call this
     /// after each snapshot, and regularly, because other programs use the disks too.

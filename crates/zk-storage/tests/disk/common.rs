@@ -6,8 +6,8 @@ use std::sync::Arc;
 use zk_proto::{Record, TxnDigest, TxnRecord, Zxid};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
-    IoError, LogError, OpenError, RealFileSystem, ReclaimOutcome, RecoverError, RecoveredStorage,
-    SetAsideCopy, SetAsideStore, SnapshotFile, Storage, StorageConfig, TxnLogItem, TxnLogReader,
+    IoError, LogError, OpenError, QuarantineStore, QuarantinedCopy, RealFileSystem, ReclaimOutcome,
+    RecoverError, RecoveredStorage, SnapshotFile, Storage, StorageConfig, TxnLogItem, TxnLogReader,
     send_snapshot,
 };
 
@@ -377,12 +377,12 @@ impl PowerCutSampler {
     }
 }
 
-/// The set-aside copies of a server with this configuration.
-pub(crate) fn set_aside_copies(
+/// The quarantined copies of a server with this configuration.
+pub(crate) fn quarantined_copies(
     disk: &MemoryFileSystem,
     config: &StorageConfig,
-) -> Vec<SetAsideCopy> {
-    let store = SetAsideStore::new(
+) -> Vec<QuarantinedCopy> {
+    let store = QuarantineStore::new(
         Arc::new(disk.clone()),
         &config.data_dir,
         &config.data_log_dir,
@@ -390,8 +390,8 @@ pub(crate) fn set_aside_copies(
     store.list().unwrap()
 }
 
-/// The zxids that a server recovers from a set-aside copy.
-pub(crate) fn zxids_in_copy(disk: &MemoryFileSystem, copy: &SetAsideCopy) -> Vec<i64> {
+/// The zxids that a server recovers from a quarantined copy.
+pub(crate) fn zxids_in_copy(disk: &MemoryFileSystem, copy: &QuarantinedCopy) -> Vec<i64> {
     let config = StorageConfig {
         data_log_dir: copy.data_log_dir.clone(),
         ..StorageConfig::new(&copy.data_dir)
@@ -402,9 +402,9 @@ pub(crate) fn zxids_in_copy(disk: &MemoryFileSystem, copy: &SetAsideCopy) -> Vec
         .history()
 }
 
-/// The files that are not in a set-aside copy.
+/// The files that are not in a quarantined copy.
 pub(crate) fn live_paths(disk: &MemoryFileSystem) -> Vec<PathBuf> {
     let mut paths = disk.paths();
-    paths.retain(|path| !path.to_string_lossy().contains("set-aside."));
+    paths.retain(|path| !path.to_string_lossy().contains("quarantine."));
     paths
 }

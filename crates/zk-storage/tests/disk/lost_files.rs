@@ -1,11 +1,11 @@
 //! Another program cuts or deletes files while the server runs. The server must notice it.
 
 use zk_proto::Zxid;
-use zk_storage::{FinalState, LogError, SetAsideKind};
+use zk_storage::{FinalState, LogError, QuarantineKind};
 
 use crate::common::{
     EPOCH_3, StorageServer, THREE_EPOCH_ZXIDS, config, data_path, disk_with_three_epochs,
-    live_paths, set_aside_copies, zxids_in_copy,
+    live_paths, quarantined_copies, zxids_in_copy,
 };
 use crate::worker::start_worker;
 
@@ -86,7 +86,7 @@ fn a_member_rescues_its_state_into_a_copy() {
     worker.rescue(&snapshots, state, "the log was cut").unwrap();
     disk.power_cut(|| false);
     assert_eq!(live_paths(&disk), before);
-    let copy = &set_aside_copies(&disk, &config())[0];
-    assert_eq!(copy.kind, SetAsideKind::Rescued);
+    let copy = &quarantined_copies(&disk, &config())[0];
+    assert_eq!(copy.kind, QuarantineKind::Rescued);
     assert_eq!(zxids_in_copy(&disk, copy), THREE_EPOCH_ZXIDS);
 }

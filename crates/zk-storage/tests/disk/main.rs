@@ -38,13 +38,13 @@ mod live_copies;
 mod lost_files;
 mod next_log;
 mod purge;
+mod quarantine;
 mod repair;
 mod repeated_txns;
 mod replace;
 mod restart;
 mod restore;
 mod round_trip;
-mod set_aside;
 mod space;
 mod spare_files;
 #[expect(unreachable_pub, reason = "the library of tests/fuzz exports it")]

@@ -1,5 +1,5 @@
 //! A member with a corrupt file starts with its whole history, or empty and marked as incomplete.
-//! In the second case, a set-aside copy has all its logs and snapshots.
+//! In the second case, a quarantined copy has all its logs and snapshots.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -8,14 +8,14 @@ use zk_proto::quorum::{HistoryId, HistoryStage, HistoryStatus, HistoryTag};
 use zk_proto::{Record, Zxid};
 use zk_storage::memory::{DiskFault, FaultRates, MemoryFileSystem};
 use zk_storage::{
-    Epochs, RecoveredFrom, RecoveryReport, SetAsideKind, Storage, StorageConfig, StorageJob,
+    Epochs, QuarantineKind, RecoveredFrom, RecoveryReport, Storage, StorageConfig, StorageJob,
     StorageWorker,
 };
 
 use crate::common::{
     EPOCH_1, EPOCH_3, PowerCutSampler, StorageServer, TestState, assert_contains, config,
     config_with_log_dir, data_path, disk_with_three_epochs, file_checksums, file_name, flip_bit,
-    set_aside_copies, txn_record,
+    quarantined_copies, txn_record,
 };
 use crate::worker::TestHost;
 
@@ -43,7 +43,7 @@ pub(crate) fn start_without_leader(
 ) -> Result<RecoveredMember, Box<dyn std::error::Error>> {
     let mut state = TestState::default();
     let storage = Storage::open(Arc::new(disk.clone()), config.clone())?;
-    let mut recovered = storage.recover_or_set_aside(&mut state)?;
+    let mut recovered = storage.recover_or_quarantine(&mut state)?;
     let epochs = recovered.epochs.load()?;
     if recovered.report.from == RecoveredFrom::Empty {
         recovered
@@ -106,7 +106,7 @@ fn data_contents(disk: &MemoryFileSystem) -> Vec<Vec<u8>> {
     });
     if paths
         .iter()
-        .any(|path| path.to_string_lossy().contains("set-aside."))
+        .any(|path| path.to_string_lossy().contains("quarantine."))
     {
         paths.retain(|path| *path != data_path("snapshot.0"));
     }
@@ -183,7 +183,7 @@ fn every_fault_in_every_file_is_repaired_or_harmless() {
                 }
                 assert_repaired(&member, &case);
                 assert_eq!(
-                    set_aside_copies(&disk, &config)[0].files.len(),
+                    quarantined_copies(&disk, &config)[0].files.len(),
                     before.len(),
                     "{case}"
                 );
@@ -259,7 +259,7 @@ fn a_crash_at_any_step_of_a_repair_loses_no_file(stride: usize) {
                 (4, Some(tag()))
             );
             assert_eq!(data_contents(disk), before, "{case}");
-            assert_eq!(set_aside_copies(disk, &config).len(), 1, "{case}");
+            assert_eq!(quarantined_copies(disk, &config).len(), 1, "{case}");
         });
     }
 }
@@ -376,16 +376,16 @@ fn repeated_corruption_never_displaces_the_last_complete_history() {
     let repair = || {
         disk.put_file(&data_path("snapshot.0"), b"garbage");
         start(&disk, &config()).unwrap();
-        set_aside_copies(&disk, &config()).pop().unwrap()
+        quarantined_copies(&disk, &config()).pop().unwrap()
     };
     for _ in 0..3 {
         synchronize(&disk, &config());
         let complete = repair();
         for _ in 0..4 {
             repair();
-            let copies = set_aside_copies(&disk, &config());
+            let copies = quarantined_copies(&disk, &config());
             assert!(copies.contains(&complete), "{copies:?}");
-            assert!(copies.len() <= SetAsideKind::Corrupt.copies_max());
+            assert!(copies.len() <= QuarantineKind::Corrupt.copies_max());
         }
     }
 }
@@ -435,7 +435,7 @@ fn frequent_read_errors_at_random_calls_are_no_corruption() {
         let disk = intact.fork();
         let storage = Storage::open(Arc::new(disk.clone()), config()).unwrap();
         disk.set_fault_rates(seed, rates);
-        let result = storage.recover_or_set_aside(&mut TestState::default());
+        let result = storage.recover_or_quarantine(&mut TestState::default());
         let is_given_up =
             result.is_ok_and(|recovered| recovered.report.from == RecoveredFrom::Empty);
         assert!(!is_given_up, "seed {seed}");

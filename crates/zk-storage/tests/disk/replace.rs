@@ -1,6 +1,6 @@
 //! The table of crash points for the one way to replace a history. For every caller and after a
 //! power cut at every call, a start finds the old snapshot, logs, id and epochs, or all the new
-//! ones and a set-aside copy of the old ones.
+//! ones and a quarantined copy of the old ones.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use std::sync::Arc;
 use zk_proto::Zxid;
 use zk_proto::quorum::{HistoryId, HistoryStage, HistoryStatus, HistoryTag};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
-use zk_storage::{RestoreTarget, SetAsideKind, StorageConfig, StorageJob, StorageWorker};
+use zk_storage::{QuarantineKind, RestoreTarget, StorageConfig, StorageJob, StorageWorker};
 
 use crate::common::{
     EPOCH_1, EPOCH_5, PowerCutSampler, StorageServer, TestState, config, config_with_log_dir,
-    data_path, encode_snapshot, set_aside_copies, txn_record, zxids_in_copy,
+    data_path, encode_snapshot, quarantined_copies, txn_record, zxids_in_copy,
 };
 use crate::repair::start_without_leader;
 use crate::worker::TestHost;
@@ -30,7 +30,7 @@ struct Caller {
     /// Changes the disk before the crash points begin.
     prepare: fn(&MemoryFileSystem),
     replace: fn(&MemoryFileSystem, &StorageConfig) -> Outcome,
-    kind: SetAsideKind,
+    kind: QuarantineKind,
     result: MemberData,
 }
 
@@ -49,7 +49,7 @@ fn callers() -> [Caller; 3] {
             name: "SNAP",
             prepare: |_| {},
             replace: receive_snapshot,
-            kind: SetAsideKind::Replaced,
+            kind: QuarantineKind::Replaced,
             result: MemberData {
                 zxids: vec![NEW_ZXID],
                 status: status(new_tag(), false),
@@ -62,7 +62,7 @@ fn callers() -> [Caller; 3] {
             name: "restore",
             prepare: |_| {},
             replace: restore,
-            kind: SetAsideKind::Overwritten,
+            kind: QuarantineKind::Overwritten,
             result: MemberData {
                 zxids: vec![NEW_ZXID],
                 status: status(new_tag(), false),
@@ -74,7 +74,7 @@ fn callers() -> [Caller; 3] {
             name: "repair",
             prepare: |disk| disk.put_file(&data_path("currentEpoch"), b"garbage"),
             replace: repair,
-            kind: SetAsideKind::Corrupt,
+            kind: QuarantineKind::Corrupt,
             result: MemberData {
                 zxids: vec![],
                 status: status(old_tag(), true),
@@ -101,9 +101,9 @@ fn a_power_cut_at_any_call_leaves_all_old_files_or_all_new_ones(stride: usize) {
                 let check = |disk: &MemoryFileSystem, pattern: &str| {
                     let case = format!("{}, call {call}, {pattern}", caller.name);
                     let found = read_member_data(disk, &config);
-                    if is_done || !set_aside_copies(disk, &config).is_empty() {
+                    if is_done || !quarantined_copies(disk, &config).is_empty() {
                         assert_eq!(found, caller.result, "{case}");
-                        assert_old_history_is_set_aside(disk, &config, caller.kind, &case);
+                        assert_old_history_is_quarantined(disk, &config, caller.kind, &case);
                     } else {
                         assert_eq!(found, before, "{case}");
                     }
@@ -202,13 +202,13 @@ fn read_member_data(disk: &MemoryFileSystem, config: &StorageConfig) -> MemberDa
     }
 }
 
-fn assert_old_history_is_set_aside(
+fn assert_old_history_is_quarantined(
     disk: &MemoryFileSystem,
     config: &StorageConfig,
-    kind: SetAsideKind,
+    kind: QuarantineKind,
     case: &str,
 ) {
-    let [copy] = &set_aside_copies(disk, config)[..] else {
+    let [copy] = &quarantined_copies(disk, config)[..] else {
         panic!("{case}: expected one copy");
     };
     assert_eq!(copy.kind, kind, "{case}");

@@ -6,7 +6,7 @@ use zk_proto::quorum::HistoryId;
 use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnRecord, Zxid};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
-    RecoverError, RecoverySink, RestoreTarget, SetAsideStore, SinkError, SnapshotTrailer,
+    QuarantineStore, RecoverError, RecoverySink, RestoreTarget, SinkError, SnapshotTrailer,
     StorageConfig, StoredHistory, StoredHistoryError,
 };
 
@@ -82,7 +82,7 @@ fn a_crash_leaves_the_old_data_or_the_restored_data_with_a_copy_of_the_old() {
                 .history();
             if is_done || history != [1, 2, 3] {
                 assert_restored(disk, &config);
-                let store = SetAsideStore::new(
+                let store = QuarantineStore::new(
                     Arc::new(disk.clone()),
                     &config.data_dir,
                     &config.data_log_dir,

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use zk_proto::{Record, Zxid};
-use zk_storage::SetAsideKind::{Committed, Replaced};
+use zk_storage::QuarantineKind::{Committed, Replaced};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{FileSystem, Storage, StorageConfig, StoredHistory};
 
@@ -14,7 +14,7 @@ use crate::common::{
     EPOCH_1, EPOCH_5, StorageServer, TestState, config_with_preallocation, data_path,
     encode_snapshot, stored_zxids, txn_record,
 };
-use crate::set_aside::{commit_all, install, kinds};
+use crate::quarantine::{commit_all, install, kinds};
 
 const RETAINED: NonZeroUsize = NonZeroUsize::new(3).unwrap();
 const DATA_BYTES: usize = 20_000;

@@ -162,7 +162,7 @@ fn measure_return(ensemble: &mut Ensemble, sid: u8, results: &mut BenchmarkResul
     }
 }
 
-/// Our server sets the dropped transactions aside, and Apache's server logs a line.
+/// Our server quarantines the dropped transactions, and Apache's server logs a line.
 fn has_truncated(ensemble: &Ensemble, sid: u8) -> Result<bool> {
     let mut files = fs::read_dir(ensemble.data_dir(sid).join("version-2"))?.flatten();
     let has_copy = files.any(|file| file.file_name().to_string_lossy().ends_with(".truncated"));

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use zk_startup::backup::{Backup, ReplayEnd};
 use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{
-    SetAsideCopy, SetAsideKind, SetAsideStore, StoredHistory, TxnLogItem, TxnLogReader,
+    QuarantineKind, QuarantineStore, QuarantinedCopy, StoredHistory, TxnLogItem, TxnLogReader,
 };
 
 use crate::file_corruption::DATA_DIR;
@@ -35,16 +35,16 @@ impl CanaryZnode {
         read_backup(disk, dir).is_some_and(|backup| backup.tree().get(self.0).is_some())
     }
 
-    /// The kind of a set-aside copy that has the canary.
-    pub(crate) fn find_copy(self, disk: &MemoryFileSystem) -> Option<SetAsideKind> {
-        let has_canary = |copy: &SetAsideCopy| match copy.kind {
-            SetAsideKind::Truncated => copy
+    /// The kind of a quarantined copy that has the canary.
+    pub(crate) fn find_copy(self, disk: &MemoryFileSystem) -> Option<QuarantineKind> {
+        let has_canary = |copy: &QuarantinedCopy| match copy.kind {
+            QuarantineKind::Truncated => copy
                 .files
                 .iter()
                 .any(|(log, _)| self.find_log_entry(disk, log).is_some()),
             _ => self.is_restorable(disk, &copy.data_dir),
         };
-        let copy = set_aside_copies(disk).into_iter().find(has_canary);
+        let copy = quarantined_copies(disk).into_iter().find(has_canary);
         copy.map(|copy| copy.kind)
     }
 
@@ -73,9 +73,9 @@ pub(crate) fn read_backup(disk: &MemoryFileSystem, dir: &Path) -> Option<Backup>
     Backup::replay(&disk, None, &history, ReplayEnd::EndOfLogs).ok()
 }
 
-/// The copies that `zk set-aside list` shows.
-pub(crate) fn set_aside_copies(disk: &MemoryFileSystem) -> Vec<SetAsideCopy> {
+/// The copies that `zk quarantine list` shows.
+pub(crate) fn quarantined_copies(disk: &MemoryFileSystem) -> Vec<QuarantinedCopy> {
     let dir = Path::new(DATA_DIR);
-    let store = SetAsideStore::new(Arc::new(disk.clone()), dir, dir);
+    let store = QuarantineStore::new(Arc::new(disk.clone()), dir, dir);
     store.list().expect("the faults of the disk have ended")
 }

@@ -71,7 +71,7 @@ pub enum CoveragePoint {
     DiskFailed,
     /// A server started with all its transactions, although a file was corrupt.
     CorruptionTolerated,
-    CorruptionSetAside,
+    CorruptionQuarantined,
     /// The power failed during a call of the file system, before a server had its data again.
     RepairInterrupted,
     RestoreInterrupted,
@@ -97,10 +97,10 @@ pub enum CoveragePoint {
     StoppedWithoutIntactQuorum,
     /// A server stopped because a quorum served in an epoch that was older than its data.
     StoppedWithHigherEpoch,
-    /// A leader lacked acknowledged writes. A learner set them aside and raised the alert.
-    WritesSetAside,
-    /// As `WritesSetAside`, but the learner had no proof of the loss. It only lists the copy.
-    WritesSetAsideWithoutAlert,
+    /// A leader lacked acknowledged writes. A learner quarantined them and raised the alert.
+    WritesQuarantined,
+    /// As `WritesQuarantined`, but the learner had no proof of the loss. It only lists the copy.
+    WritesQuarantinedWithoutAlert,
     GrownFromOneServer,
     ServerShutDown,
     /// A standalone server read its state back from disk.

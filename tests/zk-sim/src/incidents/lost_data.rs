@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use zk_server_core::MemberSettings;
 use zk_storage::memory::MemoryFileSystem;
-use zk_storage::{MARK_SYNC_IDLE_DELAY, SetAsideKind};
+use zk_storage::{MARK_SYNC_IDLE_DELAY, QuarantineKind};
 
 use super::stages::{StageResult, WriteLocation};
 use crate::check::canaries::CanaryZnode;
@@ -93,8 +93,7 @@ impl World {
             return Ok(());
         }
         let location = self.locate_writes(canary)?;
-        let lacks_alert =
-            matches!(location, WriteLocation::SetAside(kind) if kind != SetAsideKind::Committed);
+        let lacks_alert = matches!(location, WriteLocation::Quarantine(kind) if kind != QuarantineKind::Committed);
         self.require(
             !(lacks_alert && was_idle),
             "a server raises the alert for the lost writes",
@@ -191,13 +190,15 @@ impl World {
             let point = match self.locate_writes(canary)? {
                 WriteLocation::Served => CoveragePoint::MajorityRestoredCopies,
                 WriteLocation::StoppedServer => CoveragePoint::StoppedWithHigherEpoch,
-                WriteLocation::SetAside(SetAsideKind::Committed) => CoveragePoint::WritesSetAside,
-                WriteLocation::SetAside(_) => {
+                WriteLocation::Quarantine(QuarantineKind::Committed) => {
+                    CoveragePoint::WritesQuarantined
+                }
+                WriteLocation::Quarantine(_) => {
                     self.require(
                         !is_loss_evident,
                         "a server raises the alert for the lost writes",
                     )?;
-                    CoveragePoint::WritesSetAsideWithoutAlert
+                    CoveragePoint::WritesQuarantinedWithoutAlert
                 }
             };
             self.ctx.checker.record_coverage(point);

@@ -3,7 +3,7 @@
 //!
 //! While a quorum has its data, all checks apply, and the ensemble must recover by itself.
 //! Otherwise every acknowledged write must be served, or be on a disk while a server has stopped
-//! with a reason, or be in a set-aside copy (C13).
+//! with a reason, or be in a quarantined copy (C13).
 
 mod growth;
 mod lost_data;

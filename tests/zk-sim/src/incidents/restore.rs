@@ -73,8 +73,11 @@ impl World {
         self.require(self.servers.iter().all(is_restored), "zxids keep growing")?;
         self.require_location(CanaryZnode::FIRST, WriteLocation::Served)?;
         let location = self.locate_writes(CanaryZnode::SECOND)?;
-        let is_set_aside = matches!(location, WriteLocation::SetAside(_));
-        self.require(is_set_aside, "the writes after the backup are set aside")
+        let is_quarantined = matches!(location, WriteLocation::Quarantine(_));
+        self.require(
+            is_quarantined,
+            "the writes after the backup are quarantined",
+        )
     }
 
     fn restore_with_power_cut(&mut self, command: &RestoreCommand, index: usize) {

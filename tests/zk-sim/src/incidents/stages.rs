@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use zk_proto::{ServerId, Zxid};
-use zk_storage::SetAsideKind;
+use zk_storage::QuarantineKind;
 
 use crate::check::canaries::CanaryZnode;
 use crate::check::{InvariantChecker, Violation};
@@ -23,7 +23,7 @@ pub(crate) type StageResult<T = ()> = Result<T, Violation>;
 pub(super) enum WriteLocation {
     Served,
     StoppedServer,
-    SetAside(SetAsideKind),
+    Quarantine(QuarantineKind),
 }
 
 impl World {
@@ -221,7 +221,7 @@ impl World {
     }
 
     /// Checks that the writes up to a canary are served, or that a server has stopped and a disk
-    /// has them, or that a server lists a set-aside copy with them.
+    /// has them, or that a server lists a quarantined copy with them.
     pub(super) fn locate_writes(&mut self, canary: CanaryZnode) -> StageResult<WriteLocation> {
         let disks = || self.servers.iter().map(|server| &server.disk);
         let has_stopped = self
@@ -238,7 +238,7 @@ impl World {
             Some(WriteLocation::StoppedServer)
         } else {
             let kinds = disks().filter_map(|disk| canary.find_copy(disk));
-            kinds.min().map(WriteLocation::SetAside)
+            kinds.min().map(WriteLocation::Quarantine)
         };
         let expectation = format!("the acknowledged znode {} still exists", canary.0);
         self.require(location.is_some(), &expectation)?;

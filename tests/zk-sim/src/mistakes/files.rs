@@ -47,7 +47,7 @@ impl FileKind {
         [Self::CONFIG, &[Self::MyId], Self::DATA].concat()
     }
 
-    /// `None` for the lock and for set-aside copies, which no start reads.
+    /// `None` for the lock and for quarantined copies, which no start reads.
     fn of(path: &Path) -> Option<Self> {
         let folder = path.parent()?.to_str()?;
         match (folder, file_kind(path)) {

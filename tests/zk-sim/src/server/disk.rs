@@ -280,7 +280,7 @@ impl SimStorage {
         if let Some((report, mut read)) = finished.reloaded {
             self.last_zxid = report.last_zxid;
             self.newest_snapshot = read.snapshot_zxid;
-            read.set_aside = report.set_aside.map(|copy| copy.kind);
+            read.quarantine = report.quarantine.map(|copy| copy.kind);
             reloaded = Some(read);
         }
         Ok(DiskOutcome {

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use zk_proto::{Record as _, TxnRecord, Zxid};
 use zk_startup::{RecoveryObserver, ServerStorageHost};
-use zk_storage::{SetAsideKind, SnapshotTrailer};
+use zk_storage::{QuarantineKind, SnapshotTrailer};
 
 pub(super) type SimStorageHost = ServerStorageHost<RecoveredHistory>;
 
@@ -17,7 +17,7 @@ pub(crate) struct RecoveredHistory {
     /// The transactions after the snapshot, from the log.
     pub(crate) txns: Vec<(Zxid, Bytes)>,
     /// The kind of the copy that has the previous history, after a leader has replaced that.
-    pub(crate) set_aside: Option<SetAsideKind>,
+    pub(crate) quarantine: Option<QuarantineKind>,
 }
 
 impl RecoveryObserver for RecoveredHistory {

@@ -1,7 +1,7 @@
 //! The facts that the world knows about the volume of a server, and the checks that follow.
 //!
-//! - A server starts from corrupt files with everything that it had flushed, or it sets all of
-//!   them aside. It then serves no client until it has a leader's data.
+//! - A server starts from corrupt files with everything that it had flushed, or it quarantines all
+//!   of them. It then serves no client until it has a leader's data.
 //! - A server never treats intact files as corrupt.
 //! - A server stops only on a wrong volume, or if most servers have lost their data. Only in that
 //!   case may it report that a leader lacks committed transactions.
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use zk_proto::Zxid;
 use zk_proto::quorum::{HistoryStage, HistoryStatus};
 use zk_server_core::tree::RecoveredState;
-use zk_storage::SetAsideKind;
+use zk_storage::QuarantineKind;
 use zk_storage::memory::{FaultRates, MemoryFileSystem};
 
 use super::{CrashKind, RecoveredHistory, SimServer};
@@ -193,10 +193,10 @@ impl SimServer {
         ctx: &mut SimContext,
         read: &RecoveredHistory,
     ) {
-        if read.set_aside == Some(SetAsideKind::Committed) && !ctx.checker.has_lost_majority {
+        if read.quarantine == Some(QuarantineKind::Committed) && !ctx.checker.has_lost_majority {
             self.fail_volume_check(ctx, "reports that the leader lacks committed transactions");
         }
-        if read.set_aside == Some(SetAsideKind::Replaced) && self.has_corrupt_volume() {
+        if read.quarantine == Some(QuarantineKind::Replaced) && self.has_corrupt_volume() {
             self.volume = VolumeState::Unsynchronized;
         }
     }
@@ -220,7 +220,7 @@ impl SimServer {
         {
             if matches!(self.volume, VolumeState::Repairing { .. }) {
                 ctx.checker
-                    .record_coverage(CoveragePoint::CorruptionSetAside);
+                    .record_coverage(CoveragePoint::CorruptionQuarantined);
             }
             self.check_corrupt_files_kept(ctx);
             self.volume = VolumeState::Intact;

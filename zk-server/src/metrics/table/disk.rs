@@ -53,18 +53,18 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         .help("time to replay the transaction log at the start, in ms"),
     summary("startup_txns_loaded", |stats| &stats.startup.txns)
         .help("transactions replayed at the start"),
-    gauge("set_aside_committed_copies", |view| {
-        Some((&view.stats.set_aside.committed_copies).into())
+    gauge("quarantined_committed_copies", |view| {
+        Some((&view.stats.quarantine.committed_copies).into())
     })
-    .help("set-aside copies with commits that a leader lacked"),
-    gauge("set_aside_corrupt_copies", |view| {
-        Some((&view.stats.set_aside.corrupt_copies).into())
+    .help("quarantined copies with commits that a leader lacked"),
+    gauge("quarantined_corrupt_copies", |view| {
+        Some((&view.stats.quarantine.corrupt_copies).into())
     })
-    .help("set-aside copies of corrupt files"),
-    gauge("set_aside_bytes", |view| {
-        Some((&view.stats.set_aside.bytes).into())
+    .help("quarantined copies of corrupt files"),
+    gauge("quarantined_bytes", |view| {
+        Some((&view.stats.quarantine.bytes).into())
     })
-    .help("disk space of all set-aside copies, in bytes"),
+    .help("disk space of all quarantined copies, in bytes"),
     gauge("data_dir_free_bytes", |scrape| {
         Some(scrape.volumes.data?.free_bytes.into())
     })

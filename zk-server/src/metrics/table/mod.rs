@@ -178,11 +178,11 @@ mod tests {
             .map(|metric| (metric.name, describe_type(metric)))
             .collect();
         assert_eq!(ours.len(), metrics().count(), "each name comes once");
-        // Apache's server has no set-aside copies, memory budget, scheduler or metrics of stores.
+        // Apache's server has no quarantined copies, memory budget, scheduler or metrics of stores.
         // The counters of operations and of TTL nodes begin with its version 3.10.
         let is_own = |name: &str| {
             [
-                "set_aside_",
+                "quarantined_",
                 "client_",
                 "autopurge_",
                 "disk_space_",

@@ -76,7 +76,7 @@ pub(super) fn check_disk_space(examination: &EnsembleExamination, outcome: &mut 
         ])
     });
     let advice = "A full disk stops the server. Enlarge the disk, or free space with zk purge and \
-                  zk set-aside.";
+                  zk quarantine.";
     for (server, [data, log]) in disks {
         let (name, disk) = if log.used_percent() > data.used_percent() {
             ("dataLogDir", log)
@@ -113,19 +113,19 @@ pub(super) fn check_file_system(examination: &EnsembleExamination, outcome: &mut
     }
 }
 
-pub(super) fn check_set_aside(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
+pub(super) fn check_quarantine(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
     let counts = outcome.read_all(&examination.survey, |server| {
-        let committed: u64 = server.metric("set_aside_committed_copies")?;
-        Ok([committed, server.metric("set_aside_corrupt_copies")?])
+        let committed: u64 = server.metric("quarantined_committed_copies")?;
+        Ok([committed, server.metric("quarantined_corrupt_copies")?])
     });
     for (server, [committed, corrupt]) in counts {
         if committed > 0 {
             let found = "it has kept committed writes that the ensemble has lost";
-            let advice = "Run zk set-aside list on that server, and get the writes back.";
+            let advice = "Run zk quarantine list on that server, and get the writes back.";
             outcome.add_at(server, Problem, found, advice);
         }
         if corrupt > 0 {
-            let advice = "Check its disk. Then remove the copy with zk set-aside.";
+            let advice = "Check its disk. Then remove the copy with zk quarantine.";
             outcome.add_at(server, Warning, "it has found corrupt files", advice);
         }
     }

@@ -57,7 +57,7 @@ pub(super) const CHECKS: &[DoctorCheck] = &[
     check("durability", data::check_durability, READ_SETTINGS),
     check("disk_space", data::check_disk_space, CHECK_MACHINE),
     check("file_system", data::check_file_system, CHECK_MACHINE),
-    check("set_aside", data::check_set_aside, READ_LOG),
+    check("quarantine", data::check_quarantine, READ_LOG),
     check(
         "backup",
         data::check_backup,

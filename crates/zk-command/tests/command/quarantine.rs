@@ -1,4 +1,4 @@
-//! `zk set-aside` for a server with a `dataLogDir`.
+//! `zk quarantine` for a server with a `dataLogDir`.
 
 use std::fs;
 
@@ -14,9 +14,9 @@ async fn a_copy_in_two_directories_is_listed_and_removed_as_a_whole() {
     );
     let files = [
         "data/version-2/separate-logs",
-        "data/version-2/set-aside.7.corrupt/reason.txt",
-        "data/version-2/set-aside.7.corrupt/version-2/snapshot.0",
-        "logs/version-2/set-aside.7.corrupt/version-2/log.1",
+        "data/version-2/quarantine.7.corrupt/reason.txt",
+        "data/version-2/quarantine.7.corrupt/version-2/snapshot.0",
+        "logs/version-2/quarantine.7.corrupt/version-2/log.1",
     ]
     .map(|name| folder.path().join(name));
     for path in &files {
@@ -24,7 +24,7 @@ async fn a_copy_in_two_directories_is_listed_and_removed_as_a_whole() {
         fs::write(path, "text").unwrap();
     }
     let zk = |line: &str| {
-        let mut command = zk_command(&server, &["--json", "set-aside"]);
+        let mut command = zk_command(&server, &["--json", "quarantine"]);
         wait_for_output(
             command
                 .args(line.split(' '))
@@ -45,7 +45,7 @@ async fn a_copy_in_two_directories_is_listed_and_removed_as_a_whole() {
     assert!(
         shown["read_command"]
             .to_string()
-            .contains("--logs logs/version-2/set-aside.7")
+            .contains("--logs logs/version-2/quarantine.7")
     );
     zk("remove data 7 --data-log-dir logs")
         .await

@@ -1,22 +1,22 @@
-//! No leader can make storage delete a transaction. A set-aside copy keeps it, and the kind of the
-//! copy shows whether committed transactions are lost.
+//! No leader can make storage delete a transaction. A quarantined copy keeps it, and the kind of
+//! the copy shows whether committed transactions are lost.
 
 use std::ops::ControlFlow;
 
 use zk_proto::{
     Acl, ErrorCode, OpCode, Record, SnapshotNode, SnapshotSession, StatPersisted, Txn, Zxid,
 };
-use zk_storage::SetAsideKind::{self, Committed, Corrupt, Replaced, Truncated};
+use zk_storage::QuarantineKind::{self, Committed, Corrupt, Replaced, Truncated};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
-    JobOutcome, SetAsideCopy, SnapshotSource, Storage, StorageJob, TxnLogItem, TxnLogReader,
+    JobOutcome, QuarantinedCopy, SnapshotSource, Storage, StorageJob, TxnLogItem, TxnLogReader,
     send_snapshot,
 };
 
 use crate::common::{
     EPOCH_1, EPOCH_3, EPOCH_5, PowerCutSampler, StorageServer, THREE_EPOCH_ZXIDS, TestState,
     assert_contains, config, config_with_log_dir, data_path, disk_with_three_epochs,
-    encode_snapshot, flip_bit, recovered_zxids, set_aside_copies, txn_record, zxids_in_copy,
+    encode_snapshot, flip_bit, quarantined_copies, recovered_zxids, txn_record, zxids_in_copy,
 };
 use crate::worker::start_worker;
 
@@ -24,12 +24,12 @@ pub(crate) fn install(
     storage: Storage,
     zxid: i64,
     source: &dyn SnapshotSource,
-) -> Result<Option<SetAsideCopy>, Box<dyn std::error::Error>> {
+) -> Result<Option<QuarantinedCopy>, Box<dyn std::error::Error>> {
     let (mut state, mut stream) = (TestState::default(), Vec::new());
     send_snapshot(source, &mut stream)?;
     let mut install = storage.receive_snapshot(Zxid(zxid), &mut state)?;
     install.feed(stream.into(), &mut state)?;
-    Ok(install.finish()?.report.set_aside)
+    Ok(install.finish()?.report.quarantine)
 }
 
 pub(crate) fn commit_all(mut server: StorageServer) -> Storage {
@@ -37,8 +37,8 @@ pub(crate) fn commit_all(mut server: StorageServer) -> Storage {
     server.into_storage()
 }
 
-pub(crate) fn kinds(disk: &MemoryFileSystem) -> Vec<SetAsideKind> {
-    set_aside_copies(disk, &config())
+pub(crate) fn kinds(disk: &MemoryFileSystem) -> Vec<QuarantineKind> {
+    quarantined_copies(disk, &config())
         .iter()
         .map(|copy| copy.kind)
         .collect()
@@ -96,7 +96,7 @@ fn a_truncation_of_committed_transactions_keeps_the_whole_history() {
     truncate_then_install(&disk, || ());
     assert_eq!(kinds(&disk), [Committed]);
     assert_eq!(
-        zxids_in_copy(&disk, &set_aside_copies(&disk, &config())[0]),
+        zxids_in_copy(&disk, &quarantined_copies(&disk, &config())[0]),
         THREE_EPOCH_ZXIDS
     );
     assert_eq!(
@@ -120,7 +120,7 @@ fn an_ordinary_truncation_keeps_only_the_removed_transactions() {
     server.into_storage().truncate(Zxid(EPOCH_1 + 1)).unwrap();
     disk.power_cut(|| false);
     assert_eq!(kinds(&disk), [Truncated]);
-    let (log, _) = &set_aside_copies(&disk, &config())[0].files[0];
+    let (log, _) = &quarantined_copies(&disk, &config())[0].files[0];
     let zxids = TxnLogReader::open(&disk, log)
         .unwrap()
         .filter_map(|item| match item.unwrap() {
@@ -164,7 +164,7 @@ fn no_copy_displaces_one_with_committed_transactions() {
     }
     assert_contains(
         &lose_a_commit().unwrap_err().to_string(),
-        "`zk set-aside list`, remove one",
+        "`zk quarantine list`, remove one",
     );
     assert_eq!(kinds(&disk), [&[Committed; 5][..], &[Replaced; 2]].concat());
     assert_eq!(recovered_zxids(&disk), [EPOCH_1 + 1]);
@@ -187,7 +187,7 @@ fn a_crash_leaves_the_committed_history_in_place_or_in_a_copy(stride: usize) {
                 .unwrap()
                 .state
                 .history();
-            for copy in set_aside_copies(disk, &config) {
+            for copy in quarantined_copies(disk, &config) {
                 assert_eq!(copy.kind, Committed);
                 found.extend(zxids_in_copy(disk, &copy));
             }
@@ -314,7 +314,7 @@ fn the_same_snapshot_again_makes_no_copy() {
         assert_eq!(copy.unwrap().is_some(), makes_copy);
     }
     assert_eq!(
-        zxids_in_copy(&disk, &set_aside_copies(&disk, &config())[0]),
+        zxids_in_copy(&disk, &quarantined_copies(&disk, &config())[0]),
         THREE_EPOCH_ZXIDS
     );
 }

@@ -46,14 +46,14 @@ fn an_operator_gets_back_the_writes_that_a_majority_has_lost() {
     restart(&mut ensemble, &[3]);
     wait_for_copies(&ensemble, 3, "committed", 1);
 
-    let copy = files(&ensemble, 3, "set-aside.");
+    let copy = files(&ensemble, 3, "quarantine.");
     let copy = copy
         .iter()
         .find_map(|path| path.to_str()?.strip_suffix(".committed"));
     let (_, number) = copy.unwrap().rsplit_once('.').unwrap();
-    let mut page = GuidePage::read("docs/operators/set-aside-copies.md")
+    let mut page = GuidePage::read("docs/operators/quarantine.md")
         .replace("zk-server 1", &format!("zk-server {number}"))
-        .replace("set-aside.1.", &format!("set-aside.{number}."));
+        .replace("quarantine.1.", &format!("quarantine.{number}."));
     let printed = page.follow("Look at the copies", &mut ensemble);
     assert!(
         printed.contains(&format!("{number}  committed  2")),
@@ -132,7 +132,7 @@ fn a_member_whose_log_is_cut_saves_its_memory_and_is_repaired() {
     ensemble.wait_until_all_serve(WAIT_MAX);
     assert!(has_znode(&ensemble, 3, "/app"));
     let mut page =
-        GuidePage::read("docs/operators/set-aside-copies.md").replace("1.committed", "*.rescued");
+        GuidePage::read("docs/operators/quarantine.md").replace("1.committed", "*.rescued");
     let commands = page.commands("Get lost writes back");
     let printed: String = commands
         .iter()
@@ -214,7 +214,7 @@ fn epoch(ensemble: &Ensemble, sid: u8, file: &str) -> u32 {
 
 #[track_caller]
 fn wait_for_copies(ensemble: &Ensemble, sid: u8, kind: &str, count: i64) {
-    let metric = format!("set_aside_{kind}_copies");
+    let metric = format!("quarantine_{kind}_copies");
     wait_for_value(&metric, &count, || ensemble.mntr_stats(sid).number(&metric));
 }
 

@@ -1,4 +1,4 @@
-//! Listing, creating and removing set-aside copies.
+//! Listing, creating and removing quarantined copies.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use zk_proto::Zxid;
 
-use super::{CopyId, SetAsideKind, SetAsideReason};
+use super::{CopyId, QuarantineKind, QuarantineReason};
 use crate::error::IoContext;
 use crate::log::sequence::oldest_needed_log;
 use crate::{FileSystem, IoError, IoOp, atomic, names};
@@ -15,9 +15,9 @@ use crate::{FileSystem, IoError, IoOp, atomic, names};
 const REASON_FILE: &str = "reason.txt";
 const REASON_BYTES_MAX: usize = 4096;
 
-/// The set-aside copies of a server. This takes no lock, so it works while the server runs.
+/// The quarantined copies of a server. This takes no lock, so it works while the server runs.
 #[derive(Debug, Clone)]
-pub struct SetAsideStore {
+pub struct QuarantineStore {
     fs: Arc<dyn FileSystem>,
     snap_dir: PathBuf,
     log_dir: PathBuf,
@@ -25,11 +25,11 @@ pub struct SetAsideStore {
 
 /// Data that a server no longer uses, and keeps for its operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct SetAsideCopy {
+pub struct QuarantinedCopy {
     /// A newer copy has a higher number.
     pub number: u32,
     /// Why the copy exists.
-    pub kind: SetAsideKind,
+    pub kind: QuarantineKind,
     /// The copy's `dataDir`. Its subdirectory `version-2` has the snapshots.
     pub data_dir: PathBuf,
     /// The copy's `dataLogDir`. Its subdirectory `version-2` has the logs.
@@ -38,7 +38,7 @@ pub struct SetAsideCopy {
     pub files: Vec<(PathBuf, u64)>,
 }
 
-impl SetAsideCopy {
+impl QuarantinedCopy {
     /// The length of all snapshots and logs.
     #[must_use]
     pub fn bytes(&self) -> u64 {
@@ -46,7 +46,7 @@ impl SetAsideCopy {
     }
 }
 
-impl SetAsideStore {
+impl QuarantineStore {
     /// The copies of the server with this `dataDir` and `dataLogDir`.
     #[must_use]
     pub fn new(fs: Arc<dyn FileSystem>, data_dir: &Path, data_log_dir: &Path) -> Self {
@@ -62,7 +62,7 @@ impl SetAsideStore {
     ///
     /// # Errors
     /// [`IoError`].
-    pub fn list(&self) -> Result<Vec<SetAsideCopy>, IoError> {
+    pub fn list(&self) -> Result<Vec<QuarantinedCopy>, IoError> {
         let mut copies = self.list_with_empty()?;
         copies.retain(|copy| !copy.files.is_empty());
         Ok(copies)
@@ -82,7 +82,7 @@ impl SetAsideStore {
     ///
     /// # Errors
     /// [`IoError`].
-    pub fn read_reason(&self, copy: &SetAsideCopy) -> Result<Option<String>, IoError> {
+    pub fn read_reason(&self, copy: &QuarantinedCopy) -> Result<Option<String>, IoError> {
         let path = copy.data_dir.join(REASON_FILE);
         let content = atomic::read_if_exists(&*self.fs, &path, REASON_BYTES_MAX)?;
         Ok(content.map(|content| String::from_utf8_lossy(&content).trim_end().to_owned()))
@@ -92,7 +92,7 @@ impl SetAsideStore {
     ///
     /// # Errors
     /// [`IoError`]. A part of the copy may be left.
-    pub fn remove(&self, copy: &SetAsideCopy) -> Result<(), IoError> {
+    pub fn remove(&self, copy: &QuarantinedCopy) -> Result<(), IoError> {
         for root in [&copy.data_log_dir, &copy.data_dir] {
             if self.exists(root)? {
                 self.remove_tree(root)?;
@@ -102,7 +102,7 @@ impl SetAsideStore {
     }
 
     /// Creates the directories of a copy, unless there are too many of its kind.
-    pub(crate) fn create(&self, reason: &SetAsideReason) -> Result<CopyId, IoError> {
+    pub(crate) fn create(&self, reason: &QuarantineReason) -> Result<CopyId, IoError> {
         let (kind, copies) = (reason.kind, self.list_with_empty()?);
         let number = copies
             .last()
@@ -145,7 +145,7 @@ impl SetAsideStore {
         Ok(())
     }
 
-    pub(crate) fn describe(&self, id: CopyId) -> Result<SetAsideCopy, IoError> {
+    pub(crate) fn describe(&self, id: CopyId) -> Result<QuarantinedCopy, IoError> {
         let (snap_dir, log_dir) = (id.files_in(&self.snap_dir), id.files_in(&self.log_dir));
         let mut files = Vec::new();
         if self.exists(&snap_dir)? {
@@ -160,7 +160,7 @@ impl SetAsideStore {
             files.extend(names::list_logs(&*self.fs, &snap_dir)?);
             data_log_dir = id.root_in(&self.snap_dir);
         }
-        Ok(SetAsideCopy {
+        Ok(QuarantinedCopy {
             number: id.number,
             kind: id.kind,
             data_dir: id.root_in(&self.snap_dir),
@@ -181,7 +181,7 @@ impl SetAsideStore {
         Ok(ids)
     }
 
-    fn list_with_empty(&self) -> Result<Vec<SetAsideCopy>, IoError> {
+    fn list_with_empty(&self) -> Result<Vec<QuarantinedCopy>, IoError> {
         self.ids()?
             .into_iter()
             .map(|id| self.describe(id))
@@ -205,31 +205,31 @@ impl SetAsideStore {
     }
 }
 
-fn limit_error(SetAsideReason { kind, text }: &SetAsideReason) -> io::Error {
+fn limit_error(QuarantineReason { kind, text }: &QuarantineReason) -> io::Error {
     io::Error::other(format!(
-        "{text}, and there are already {} set-aside copies with committed transactions: examine \
-         them with `zk set-aside list`, remove one, and start the server again",
+        "{text}, and there are already {} quarantined copies with committed transactions: examine \
+         them with `zk quarantine list`, remove one, and start the server again",
         kind.copies_max()
     ))
 }
 
-fn log_copy(reason: &SetAsideReason, root: &Path) {
+fn log_copy(reason: &QuarantineReason, root: &Path) {
     let (kind, reason, path) = (reason.kind, &reason.text, root.display());
     match kind {
-        SetAsideKind::Committed => tracing::error!(
+        QuarantineKind::Committed => tracing::error!(
             %path, reason,
-            "the leader lacks committed transactions; setting this server's data aside: examine \
-             the copy with `zk set-aside`"
+            "the leader lacks committed transactions; quarantining this server's data: examine \
+             the copy with `zk quarantine`"
         ),
-        SetAsideKind::Corrupt => {
-            tracing::error!(%path, reason, "setting corrupt data aside: check the disk");
+        QuarantineKind::Corrupt => {
+            tracing::error!(%path, reason, "quarantining corrupt data: check the disk");
         }
-        SetAsideKind::Rescued => tracing::error!(
+        QuarantineKind::Rescued => tracing::error!(
             %path, reason,
-            "saving the data in memory as a set-aside copy: restore it if no other server has it"
+            "saving the data in memory as a quarantined copy: restore it if no other server has it"
         ),
-        SetAsideKind::Replaced | SetAsideKind::Truncated | SetAsideKind::Overwritten => {
-            tracing::info!(%path, reason, "keeping a set-aside copy");
+        QuarantineKind::Replaced | QuarantineKind::Truncated | QuarantineKind::Overwritten => {
+            tracing::info!(%path, reason, "keeping a quarantined copy");
         }
     }
 }

@@ -1,12 +1,12 @@
-//! The way back to Apache's server stays open after this server has set data aside.
+//! The way back to Apache's server stays open after this server has quarantined data.
 
 use zk_tests::{Ensemble, EnsembleSettings, ServerKind};
 
 use crate::common::WAIT_MAX;
-use crate::e2e::set_aside::{has_znode, lose_write_of_member_3};
+use crate::e2e::quarantine::{has_znode, lose_write_of_member_3};
 
 #[test]
-fn apaches_server_starts_on_a_directory_with_a_set_aside_copy() {
+fn apaches_server_starts_on_a_directory_with_a_quarantined_copy() {
     let mut ensemble = Ensemble::start(&EnsembleSettings::new(&[ServerKind::Ours; 3]));
     lose_write_of_member_3(&mut ensemble);
     ensemble.stop(3);

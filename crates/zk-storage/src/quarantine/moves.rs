@@ -1,8 +1,8 @@
-//! Moving files into a set-aside copy. Every function can be repeated after a crash.
+//! Moving files into a quarantined copy. Every function can be repeated after a crash.
 
 use std::path::{Path, PathBuf};
 
-use super::{CopyId, SetAsideReason};
+use super::{CopyId, QuarantineReason};
 use crate::directories::DataDirectories;
 use crate::disk_space::create_copy;
 use crate::error::IoContext;
@@ -56,7 +56,7 @@ pub(crate) fn move_flushed_mark(dirs: &DataDirectories, id: CopyId) -> Result<()
 /// Creates a copy for a complete history, with all files except the logs and snapshots.
 pub(crate) fn create_history_copy(
     dirs: &DataDirectories,
-    reason: &SetAsideReason,
+    reason: &QuarantineReason,
 ) -> Result<CopyId, IoError> {
     let id = create_copy(dirs, reason)?;
     copy_member_files(dirs, id)?;
@@ -74,7 +74,7 @@ fn copy_member_files(dirs: &DataDirectories, id: CopyId) -> Result<(), IoError> 
         match atomic::read_if_exists(&*dirs.fs, &path, MEMBER_FILE_BYTES_MAX) {
             Ok(Some(content)) => atomic::replace_file(&*dirs.fs, &target_dir, name, &content)?,
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "the set-aside copy will lack this file"),
+            Err(error) => tracing::warn!(%error, "the quarantined copy will lack this file"),
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! The kinds of set-aside copies, their limits and their names.
+//! The kinds of quarantined copies, their limits and their names.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use crate::names;
 
 /// Why a copy exists. Each kind has its own limit, so frequent copies never displace rare ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum SetAsideKind {
+pub enum QuarantineKind {
     /// The leader lacks transactions that this server knew as committed. Only an operator removes
     /// such a copy.
     Committed = 1,
@@ -26,7 +26,7 @@ pub enum SetAsideKind {
     Overwritten = 6,
 }
 
-impl SetAsideKind {
+impl QuarantineKind {
     /// All kinds.
     pub const ALL: [Self; 6] = [
         Self::Committed,
@@ -57,7 +57,7 @@ impl SetAsideKind {
     }
 }
 
-impl fmt::Display for SetAsideKind {
+impl fmt::Display for QuarantineKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Committed => "committed",
@@ -72,13 +72,13 @@ impl fmt::Display for SetAsideKind {
 
 /// The kind of a planned copy, and the explanation for the operator.
 #[derive(Debug, Clone)]
-pub(crate) struct SetAsideReason {
-    pub(crate) kind: SetAsideKind,
+pub(crate) struct QuarantineReason {
+    pub(crate) kind: QuarantineKind,
     pub(crate) text: String,
 }
 
-impl SetAsideReason {
-    pub(crate) fn new(kind: SetAsideKind, text: impl fmt::Display) -> Self {
+impl QuarantineReason {
+    pub(crate) fn new(kind: QuarantineKind, text: impl fmt::Display) -> Self {
         let text = text.to_string();
         Self { kind, text }
     }
@@ -88,13 +88,13 @@ impl SetAsideReason {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CopyId {
     pub(crate) number: u32,
-    pub(crate) kind: SetAsideKind,
+    pub(crate) kind: QuarantineKind,
 }
 
 impl CopyId {
     pub(super) fn parse(name: &str) -> Option<Self> {
         let number = name.split('.').nth(1)?.parse().ok()?;
-        let candidates = SetAsideKind::ALL.map(|kind| Self { number, kind });
+        let candidates = QuarantineKind::ALL.map(|kind| Self { number, kind });
         candidates.into_iter().find(|id| id.name() == name)
     }
 
@@ -109,7 +109,7 @@ impl CopyId {
     }
 
     fn name(self) -> String {
-        format!("set-aside.{}.{}", self.number, self.kind)
+        format!("quarantine.{}.{}", self.number, self.kind)
     }
 }
 
@@ -118,11 +118,11 @@ impl Record for CopyId {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let number = reader.i32()?.cast_unsigned();
         let seen = reader.i32()?;
-        let kind = SetAsideKind::ALL
+        let kind = QuarantineKind::ALL
             .into_iter()
             .find(|&kind| kind as i32 == seen)
             .ok_or(DecodeError::BadValue {
-                what: "kind of a set-aside copy",
+                what: "kind of a quarantined copy",
                 seen: seen.into(),
             })?;
         Ok(Self { number, kind })

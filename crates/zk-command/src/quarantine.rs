@@ -1,4 +1,4 @@
-//! `zk set-aside`: lists, describes and removes the data that a server has set aside.
+//! `zk quarantine`: lists, describes and removes the data that a server has quarantined.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -8,14 +8,14 @@ use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use serde::Serialize;
 use serde_json::json;
-use zk_storage::{RealFileSystem, SetAsideCopy, SetAsideKind, SetAsideStore};
+use zk_storage::{QuarantineKind, QuarantineStore, QuarantinedCopy, RealFileSystem};
 
 use crate::error::{CliError, Result, usage_error};
 use crate::output::{Printable, Printer};
 
-/// The commands of `set-aside`.
+/// The commands of `quarantine`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum SetAsideVerb {
+pub(crate) enum QuarantineVerb {
     /// Print the number, kind, time, size and reason of each copy
     List(DirectoryArgs),
     /// Print the files of a copy, and the command that reads it
@@ -39,19 +39,19 @@ pub(crate) struct DirectoryArgs {
 pub(crate) struct CopyArgs {
     #[command(flatten)]
     dirs: DirectoryArgs,
-    /// The number that `zk set-aside list` prints
+    /// The number that `zk quarantine list` prints
     number: u32,
 }
 
-pub(crate) fn run(verb: &SetAsideVerb, out: Printer) -> Result {
+pub(crate) fn run(verb: &QuarantineVerb, out: Printer) -> Result {
     match verb {
-        SetAsideVerb::List(dirs) => {
+        QuarantineVerb::List(dirs) => {
             let (store, copies) = dirs.list_copies()?;
             for copy in &copies {
                 out.print(&CopySummary::read(&store, copy))?;
             }
         }
-        SetAsideVerb::Show(args) => {
+        QuarantineVerb::Show(args) => {
             let (store, copy) = args.find_copy()?;
             out.print(&CopyDetails {
                 summary: CopySummary::read(&store, &copy),
@@ -59,7 +59,7 @@ pub(crate) fn run(verb: &SetAsideVerb, out: Printer) -> Result {
                 read_command: read_command(&copy),
             })?;
         }
-        SetAsideVerb::Remove(args) => {
+        QuarantineVerb::Remove(args) => {
             let (store, copy) = args.find_copy()?;
             store.remove(&copy).map_err(io::Error::other)?;
             out.print_if_json(json!({ "removed": copy.number }))?;
@@ -69,9 +69,9 @@ pub(crate) fn run(verb: &SetAsideVerb, out: Printer) -> Result {
 }
 
 impl DirectoryArgs {
-    fn list_copies(&self) -> Result<(SetAsideStore, Vec<SetAsideCopy>)> {
+    fn list_copies(&self) -> Result<(QuarantineStore, Vec<QuarantinedCopy>)> {
         let log_dir = self.data_log_dir.as_ref().unwrap_or(&self.data_dir);
-        let store = SetAsideStore::new(Arc::new(RealFileSystem), &self.data_dir, log_dir);
+        let store = QuarantineStore::new(Arc::new(RealFileSystem), &self.data_dir, log_dir);
         if store.lacks_log_dir().map_err(io::Error::other)? {
             return usage_error("this server has a dataLogDir: name it with --data-log-dir");
         }
@@ -81,22 +81,22 @@ impl DirectoryArgs {
 }
 
 impl CopyArgs {
-    fn find_copy(&self) -> Result<(SetAsideStore, SetAsideCopy)> {
+    fn find_copy(&self) -> Result<(QuarantineStore, QuarantinedCopy)> {
         let (store, copies) = self.dirs.list_copies()?;
         match copies.into_iter().find(|copy| copy.number == self.number) {
             Some(copy) => Ok((store, copy)),
             None => Err(CliError::InvalidData(format!(
-                "there is no copy {}: `zk set-aside list` prints the numbers",
+                "there is no copy {}: `zk quarantine list` prints the numbers",
                 self.number
             ))),
         }
     }
 }
 
-fn read_command(copy: &SetAsideCopy) -> String {
+fn read_command(copy: &QuarantinedCopy) -> String {
     let (data, logs) = (copy.data_dir.display(), copy.data_log_dir.display());
     match (copy.kind, &copy.files[..]) {
-        (SetAsideKind::Truncated, [(log, _)]) => format!("zk txnlog {}", log.display()),
+        (QuarantineKind::Truncated, [(log, _)]) => format!("zk txnlog {}", log.display()),
         _ if copy.data_dir == copy.data_log_dir => format!("zk restore {data} --output copy.zk"),
         _ => format!("zk restore {data} --logs {logs} --output copy.zk"),
     }
@@ -113,7 +113,7 @@ struct CopySummary {
 
 impl CopySummary {
     /// The disk may be corrupt, so an unreadable reason must not hide the copy.
-    fn read(store: &SetAsideStore, copy: &SetAsideCopy) -> Self {
+    fn read(store: &QuarantineStore, copy: &QuarantinedCopy) -> Self {
         let reason = store.read_reason(copy);
         Self {
             number: copy.number,
