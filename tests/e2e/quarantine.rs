@@ -68,7 +68,7 @@ fn an_operator_gets_back_the_writes_that_a_majority_has_lost() {
 }
 
 /// Members 1 and 2 start from copies of their disks without `/app`, and reach a higher zxid. Then
-/// member 3 returns and stops. Without its history id, as with Apache's data, it follows them.
+/// member 3 returns and stops. Without its cluster id, as with Apache's data, it follows them.
 pub(crate) fn lose_write_of_member_3(ensemble: &mut Ensemble) {
     let old_disks = [1, 2].map(|sid| (sid, ensemble.folder().join(format!("old-{sid}"))));
     for (sid, old) in &old_disks {
@@ -97,7 +97,7 @@ pub(crate) fn lose_write_of_member_3(ensemble: &mut Ensemble) {
     ensemble.spawn(3);
     assert_eq!(ensemble.wait_for_exit(3, WAIT_MAX), Some(3));
     assert!(ensemble.output(3).contains("began as copies"));
-    fs::remove_file(ensemble.data_dir(3).join("version-2/historyId")).unwrap();
+    fs::remove_file(ensemble.data_dir(3).join("version-2/clusterId")).unwrap();
     ensemble.spawn(3);
     ensemble.wait_until_all_serve(WAIT_MAX);
     wait_for_copies(ensemble, 3, "committed", 1);

@@ -8,8 +8,8 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 use zk_proto::quorum::{
-    Address, EnsembleConfig, EnsembleServer, EpochStart, FromLeader, FromLearner, GroupId,
-    Hierarchy, HistoryId, HistoryReport, HistoryStage, HistoryStatus, HistoryTag, Host,
+    Address, ClusterId, EnsembleConfig, EnsembleServer, EpochStart, FromLeader, FromLearner,
+    GroupId, Hierarchy, HistoryReport, HistoryStage, HistoryStatus, HistoryTag, Host,
     InitialMessage, InitialMessageFormat, LearnerInfo, Lineage, NOTIFICATION_BYTES_MAX,
     NOTIFICATION_VERSION, Notification, Packet, ServerAddress, ServerRole, ServerState,
     split_packet,
@@ -36,7 +36,7 @@ fn any_history_tag() -> impl Strategy<Value = HistoryTag> {
         Just(HistoryStage::Unreplicated),
         Just(HistoryStage::Established),
     ];
-    let id = any::<u128>().prop_map(HistoryId);
+    let id = any::<u128>().prop_map(ClusterId);
     (id, stage, any_lineage()).prop_map(|(id, stage, lineage)| HistoryTag { id, stage, lineage })
 }
 

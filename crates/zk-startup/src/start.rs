@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tracing::{debug, warn};
 use zk_proto::Zxid;
-use zk_proto::quorum::{HistoryId, HistoryStage, HistoryStatus};
+use zk_proto::quorum::{ClusterId, HistoryStage, HistoryStatus};
 use zk_server_core::election::ElectionConfig;
 use zk_server_core::membership::KnownMemberships;
 use zk_server_core::tree::RecoveredState;
@@ -23,7 +23,7 @@ use zk_storage::{
     WorkerHost as _,
 };
 
-use crate::backup::generate_history_id;
+use crate::backup::generate_cluster_id;
 use crate::config::{Config, Membership, MembershipFiles};
 use crate::tree_recovery::complete_state;
 use crate::{DataError, RecoveryObserver, ServerStorageHost, write_snapshot};
@@ -42,7 +42,7 @@ pub struct StartEntropy {
     /// See [`CoreConfig::session_id_key`].
     pub session_id_key: [u8; 16],
     /// The id of the history, if this server begins one.
-    pub unused_history_id: HistoryId,
+    pub unused_cluster_id: ClusterId,
 }
 
 impl StartEntropy {
@@ -53,7 +53,7 @@ impl StartEntropy {
             hash_seed: rand::random(),
             core_seed: rand::random(),
             session_id_key: rand::random(),
-            unused_history_id: generate_history_id(),
+            unused_cluster_id: generate_cluster_id(),
         }
     }
 }
@@ -167,7 +167,7 @@ impl<'a> LockedDirectories<'a> {
                 return Err(DataError::UnexpectedlyEmpty { path });
             }
             None => {
-                let id = entropy.unused_history_id;
+                let id = entropy.unused_cluster_id;
                 recovered.epochs.tag_as_standalone(id)?;
                 (None, None)
             }
@@ -293,7 +293,7 @@ fn open_membership_files(
     Ok(Some(files))
 }
 
-/// Reads a member's epochs and history id, and marks missing data as incomplete.
+/// Reads a member's epochs and cluster id, and marks missing data as incomplete.
 fn load_epochs(
     files: EpochFiles,
     is_data_missing: bool,
@@ -366,7 +366,7 @@ fn member_settings(
         force_snapshot_sync: quorum.always_sends_state,
         epoch_txns_max: MemberSettings::EPOCH_TXNS_MAX,
         history: epochs.history(),
-        unused_history_id: entropy.unused_history_id,
+        unused_cluster_id: entropy.unused_cluster_id,
         awaited_server: None,
     }
 }

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use zk_proto::Zxid;
-use zk_proto::quorum::{HistoryId, HistoryStage, HistoryStatus, HistoryTag};
+use zk_proto::quorum::{ClusterId, HistoryStage, HistoryStatus, HistoryTag};
 
 use crate::directories::DataDirectories;
 use crate::{EpochError, IoError, atomic, history_files, names};
@@ -59,7 +59,7 @@ impl EpochFiles {
     ///
     /// # Errors
     /// [`EpochError`] if the file with the id is corrupt or cannot be written.
-    pub fn tag_as_standalone(&self, unused_id: HistoryId) -> Result<HistoryId, EpochError> {
+    pub fn tag_as_standalone(&self, unused_id: ClusterId) -> Result<ClusterId, EpochError> {
         let (id, stage) = (unused_id, HistoryStage::Unreplicated);
         if let Some(tag) = history_files::read_tag(&self.dirs)?.filter(|tag| tag.stage == stage) {
             return Ok(tag.id);

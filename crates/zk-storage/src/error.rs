@@ -107,9 +107,9 @@ pub enum OpenError {
         /// The log.
         path: PathBuf,
     },
-    /// The two directories have different history ids.
+    /// The two directories have different cluster ids.
     #[error(
-        "{} and {} belong to different ensembles, as their files historyId show: check the volumes \
+        "{} and {} belong to different ensembles, as their files clusterId show: check the volumes \
          of dataDir and dataLogDir",
         snap_dir.display(),
         log_dir.display()
@@ -279,7 +279,7 @@ pub enum RecoverError {
         /// The file that the restore left.
         path: PathBuf,
     },
-    /// The epochs, the history id or the flushed mark of a member are corrupt, or contradict the
+    /// The epochs, the cluster id or the flushed mark of a member are corrupt, or contradict the
     /// logs and snapshots.
     #[error("{what}")]
     MemberFiles {
@@ -460,7 +460,7 @@ impl From<IoError> for TruncateError {
 pub enum EpochError {
     /// The file with the id of the history is corrupt.
     #[error("{} is corrupt: remove it, and the history gets another id", path.display())]
-    BadHistoryId {
+    BadClusterId {
         /// The file.
         path: PathBuf,
     },

@@ -1,6 +1,6 @@
 //! The files in `dataDir/version-2` that hold a server's [`HistoryStatus`]:
 //!
-//! - `historyId` has a line with the id and the stage, a line for each entry of the lineage, and a
+//! - `clusterId` has a line with the id and the stage, a line for each entry of the lineage, and a
 //!   line with the Adler-32 of the text before it. The stage is `unreplicated`, `established`, or
 //!   the epoch of a proposal.
 //!   A separate log directory has a copy of this file, because it can be another volume.
@@ -35,16 +35,16 @@ pub(crate) fn read_tag(dirs: &DataDirectories) -> Result<Option<HistoryTag>, Epo
 }
 
 fn read_tag_in(dirs: &DataDirectories, dir: &Path) -> Result<Option<HistoryTag>, EpochError> {
-    let path = dir.join(names::HISTORY_ID_FILE);
+    let path = dir.join(names::CLUSTER_ID_FILE);
     let Some(content) = atomic::read_if_exists(&*dirs.fs, &path, TAG_FILE_BYTES_MAX)? else {
         return Ok(None);
     };
     let tag = parse_tag(&String::from_utf8_lossy(&content));
-    tag.map(Some).ok_or(EpochError::BadHistoryId { path })
+    tag.map(Some).ok_or(EpochError::BadClusterId { path })
 }
 
 pub(crate) fn write_tag(dirs: &DataDirectories, tag: &HistoryTag) -> Result<(), IoError> {
-    let (name, text) = (names::HISTORY_ID_FILE, format_tag(tag));
+    let (name, text) = (names::CLUSTER_ID_FILE, format_tag(tag));
     // A crash must not leave two different ids.
     if dirs.log_dir != dirs.snap_dir
         && atomic::remove_if_exists(&*dirs.fs, &dirs.log_dir.join(name))?
@@ -57,7 +57,7 @@ pub(crate) fn write_tag(dirs: &DataDirectories, tag: &HistoryTag) -> Result<(), 
 
 pub(crate) fn remove_tag(dirs: &DataDirectories) -> Result<(), IoError> {
     for dir in [&dirs.log_dir, &dirs.snap_dir] {
-        atomic::remove_if_exists(&*dirs.fs, &dir.join(names::HISTORY_ID_FILE))?;
+        atomic::remove_if_exists(&*dirs.fs, &dir.join(names::CLUSTER_ID_FILE))?;
         dirs.sync_dir(dir)?;
     }
     Ok(())
@@ -68,7 +68,7 @@ pub(crate) fn tag_log_dir(dirs: &DataDirectories, tag: Option<&HistoryTag>) -> R
     let Some(tag) = tag.filter(|_| dirs.log_dir != dirs.snap_dir) else {
         return Ok(());
     };
-    let (name, text) = (names::HISTORY_ID_FILE, format_tag(tag));
+    let (name, text) = (names::CLUSTER_ID_FILE, format_tag(tag));
     dirs.replace_file(&dirs.log_dir, name, text.as_bytes())
 }
 
@@ -139,7 +139,7 @@ fn parse_epoch_start(line: &str) -> Option<EpochStart> {
 
 #[cfg(test)]
 mod tests {
-    use zk_proto::quorum::HistoryId;
+    use zk_proto::quorum::ClusterId;
 
     use super::*;
 
@@ -147,7 +147,7 @@ mod tests {
     fn a_tag_reads_back_and_every_flipped_bit_is_detected() {
         use HistoryStage::{Established, Proposed, Unreplicated};
         for stage in [Proposed(u32::MAX), Unreplicated, Established] {
-            let mut tag = HistoryTag::new(HistoryId(0xabc << 70), stage);
+            let mut tag = HistoryTag::new(ClusterId(0xabc << 70), stage);
             tag.lineage = tag.lineage.continued_by(EpochStart {
                 epoch: u32::MAX,
                 previous_zxid: Zxid(-1),

@@ -27,7 +27,7 @@ pub(crate) const ACCEPTED_EPOCH_FILE: &str = "acceptedEpoch";
 /// See [`crate::epochs`].
 pub(crate) const CURRENT_EPOCH_FILE: &str = "currentEpoch";
 /// See [`crate::history_files`].
-pub(crate) const HISTORY_ID_FILE: &str = "historyId";
+pub(crate) const CLUSTER_ID_FILE: &str = "clusterId";
 /// See [`crate::history_files`].
 pub(crate) const INCOMPLETE_FILE: &str = "incomplete";
 /// An operator creates this file to allow an empty database.

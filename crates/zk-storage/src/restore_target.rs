@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use zk_proto::quorum::{HistoryId, HistoryStage, HistoryTag};
+use zk_proto::quorum::{ClusterId, HistoryStage, HistoryTag};
 use zk_proto::{TxnDigest, Zxid};
 
 use crate::directories::DataDirectories;
@@ -65,7 +65,7 @@ impl RestoreTarget {
         source: &dyn SnapshotSource,
         zxid: Zxid,
         digest: Option<TxnDigest>,
-        id: HistoryId,
+        id: ClusterId,
     ) -> Result<(), InstallError> {
         let has_data = self.has_data().map_err(SnapshotError::from)?;
         if !has_data {

@@ -148,7 +148,7 @@ impl Storage {
     /// Like [`recover`](Self::recover), for a member that can copy the data from other voters.
     ///
     /// If a file is corrupt, missing or inconsistent, this returns an empty, incomplete history and
-    /// moves no file. The accepted epoch and the history id stay if they are readable. Pass the log
+    /// moves no file. The accepted epoch and the cluster id stay if they are readable. Pass the log
     /// and the epochs to a [`StorageWorker`](crate::StorageWorker): it quarantines the files before
     /// the first job that a leader causes.
     ///

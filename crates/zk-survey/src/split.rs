@@ -27,7 +27,7 @@ pub enum EnsembleSplit {
         /// The number of followers that the leader reports.
         synced: usize,
     },
-    /// The history ids differ.
+    /// The cluster ids differ.
     #[error("the servers have different histories: {0}")]
     Histories(String),
     /// The ids or roles of the members differ.
@@ -50,7 +50,7 @@ impl EnsembleSurvey {
     pub fn find_splits(&self) -> Vec<EnsembleSplit> {
         let histories = self
             .writable_servers()
-            .filter_map(|server| Some((server, server.setting("historyId").ok()?)));
+            .filter_map(|server| Some((server, server.setting("clusterId").ok()?)));
         let memberships = self.writable_servers().filter_map(|server| {
             let identity = server.identity.as_ref().ok()?;
             Some((server, describe_roles(&identity.membership)))

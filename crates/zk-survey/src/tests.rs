@@ -89,7 +89,7 @@ fn srvr(mode: &str, zxid: i64) -> String {
 }
 
 fn conf(id: u8, history: &str, members: &str) -> String {
-    format!("serverId={id}\nextra.historyId={history}\nmembership: \n{members}")
+    format!("serverId={id}\nextra.clusterId={history}\nmembership: \n{members}")
 }
 
 fn list_hosts(survey: &EnsembleSurvey) -> String {

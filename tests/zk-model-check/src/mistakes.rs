@@ -1,6 +1,6 @@
 //! An operator's mistakes with the files of one stopped server, and the promise after each.
 
-use zk_proto::quorum::{EpochStart, HistoryId, HistoryStage, HistoryTag};
+use zk_proto::quorum::{ClusterId, EpochStart, HistoryStage, HistoryTag};
 use zk_proto::{ServerId, Zxid};
 
 use crate::model::{EnsembleModel, EnsembleState};
@@ -110,7 +110,7 @@ impl Mistake {
             Self::LostData => Server::empty(id, model.first_file(id)),
             Self::OldData => model.first_server(id),
             Self::DataOf(other) => state.server(other).clone(),
-            Self::OtherEnsemble => foreign_server(model, Some(HistoryId(2)), 9),
+            Self::OtherEnsemble => foreign_server(model, Some(ClusterId(2)), 9),
             Self::ClonedEnsemble { epoch } => foreign_server(model, None, epoch),
         };
         server.id = id;
@@ -139,7 +139,7 @@ impl Mistake {
 }
 
 /// A member of an ensemble that began like this one, and has committed a write in `epoch`.
-fn foreign_server(model: &EnsembleModel, other_id: Option<HistoryId>, epoch: u32) -> Server {
+fn foreign_server(model: &EnsembleModel, other_id: Option<ClusterId>, epoch: u32) -> Server {
     let mut server = model.first_server(ServerId(1));
     let start = EpochStart {
         epoch,

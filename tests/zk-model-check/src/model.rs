@@ -6,7 +6,7 @@ use std::num::NonZero;
 use std::sync::{Arc, Mutex};
 
 use stateright::{Checker as _, Model, Property};
-use zk_proto::quorum::{EnsembleConfig, HistoryId, HistoryStage, HistoryTag};
+use zk_proto::quorum::{ClusterId, EnsembleConfig, HistoryStage, HistoryTag};
 use zk_proto::{ServerId, Zxid};
 use zk_server_core::quorum::Membership;
 
@@ -163,7 +163,7 @@ impl EnsembleModel {
         server.committed_zxid = server.last_zxid();
         server.accepted_epoch = 1;
         server.current_epoch = 1;
-        server.history.tag = Some(HistoryTag::new(HistoryId(1), HistoryStage::Established));
+        server.history.tag = Some(HistoryTag::new(ClusterId(1), HistoryStage::Established));
         server
     }
 

@@ -65,8 +65,8 @@ pub enum PlantedBug {
     WallClock,
     /// A leader ignores the sessions that its followers report as alive.
     TouchesForgotten,
-    /// A server treats all history ids as equal.
-    HistoryIdIgnored,
+    /// A server treats all cluster ids as equal.
+    ClusterIdIgnored,
     /// A member votes although it has lost its data.
     CorruptMemberVotes,
     /// A server deletes corrupt files instead of quarantining them.

@@ -32,7 +32,7 @@ const FILE_KINDS: [&str; 6] = [
     "flushed",
     "acceptedEpoch",
     "currentEpoch",
-    "historyId",
+    "clusterId",
 ];
 
 /// The result of one case.
@@ -56,7 +56,7 @@ pub enum TargetedOutcome {
     Repaired,
     /// All members have stopped and kept their files. The first one has given this reason.
     Stopped(String),
-    /// A quorum has lost the history id, and serves all writes under another id. The member with
+    /// A quorum has lost the cluster id, and serves all writes under another id. The member with
     /// the old id has stopped (ADR 14).
     OldIdStopped,
 }
@@ -134,7 +134,7 @@ impl FaultStudy {
             // Members without an id take the id of a member that connects in time. The worse case
             // is that they start alone.
             let early = match (kind, corruption) {
-                ("historyId", FileCorruption::Missing) => corrupt,
+                ("clusterId", FileCorruption::Missing) => corrupt,
                 _ => BTreeSet::new(),
             };
             self.run_case(&format!("file {kind}"), &mut world, &early)?;

@@ -21,7 +21,7 @@ fn one_corrupt_member_recovers_and_more_recover_or_stop() {
             TargetedOutcome::Tolerated => *tolerated += 1,
             TargetedOutcome::Repaired => *repaired += 1,
             TargetedOutcome::OldIdStopped => {
-                assert_eq!((case.corrupt_members, &*case.group), (2, "file historyId"));
+                assert_eq!((case.corrupt_members, &*case.group), (2, "file clusterId"));
                 *stopped += 1;
             }
             TargetedOutcome::Stopped(reason) => {

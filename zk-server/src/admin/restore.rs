@@ -24,7 +24,7 @@ use super::commands::success_response;
 use super::upload::UploadFile;
 use super::{AdminError, RateLimiter};
 use crate::access::{Action, Credentials};
-use crate::backup::{Backup, RestoreTicket, clock_epoch, generate_history_id};
+use crate::backup::{Backup, RestoreTicket, clock_epoch, generate_cluster_id};
 use crate::config::Config;
 use crate::context::ServerContext;
 use crate::http;
@@ -129,7 +129,7 @@ impl RestoreCommand {
         self.submit(backup, ticket).await?;
         let fields = json!({
             "last_zxid": zxid.0,
-            "history_id": ticket.id.to_string(),
+            "cluster_id": ticket.id.to_string(),
             "ticket": ticket.to_string(),
         });
         Ok(success_response("restore", &fields))
@@ -180,7 +180,7 @@ async fn obtain_ticket(
         return checked.map(|()| ticket).map_err(bad_request);
     }
     // Members with unrelated ids stop, and their uploads could then no longer arrive.
-    let unused_id = generate_history_id();
+    let unused_id = generate_cluster_id();
     let id = old_id.map_or(unused_id, |old_id| old_id.successor(unused_id));
     let ticket = RestoreTicket::issue(id, backup.checksum(), known, clock).map_err(bad_request)?;
     match ticket.clock_wait(clock) {

@@ -37,7 +37,7 @@ pub(super) fn render(server: &ServerContext, history: Option<HistoryStatus>) -> 
     lines.add("instanceId", server.instance_id);
     let tag = history.and_then(|history| history.tag);
     if let Some(tag) = tag.filter(HistoryTag::is_final) {
-        lines.add("historyId", tag.id);
+        lines.add("clusterId", tag.id);
     }
     let config = &server.config;
     if let (Some(membership), Some(peers)) = (&config.membership, &server.peers) {

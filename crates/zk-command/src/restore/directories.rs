@@ -12,7 +12,7 @@ use serde_json::json;
 use zk_proto::Zxid;
 use zk_startup::Config;
 use zk_startup::backup::{
-    Backup, BackupError, RestoreTicket, clock_epoch, generate_history_id, longest_session_timeout,
+    Backup, BackupError, RestoreTicket, clock_epoch, generate_cluster_id, longest_session_timeout,
 };
 use zk_startup::config::ListenAddress;
 use zk_storage::{RealFileSystem, RestoreTarget, StorageConfig};
@@ -60,7 +60,7 @@ pub(super) fn restore(
         text: ticket.to_string(),
         json: json!({
             "ticket": ticket.to_string(),
-            "history_id": ticket.id.to_string(),
+            "cluster_id": ticket.id.to_string(),
             "source_zxid": HexId(source_zxid.0),
             "first_zxid": HexId(first_zxid.0),
         }),
@@ -126,7 +126,7 @@ fn check_owner(dir: &Path) -> anyhow::Result<()> {
 /// Issues a ticket, and waits until the clock has reached its epoch.
 fn issue_ticket(options: &GlobalOptions, backup: &Backup, known: Zxid) -> Result<RestoreTicket> {
     let clock = clock_epoch();
-    let ticket = RestoreTicket::issue(generate_history_id(), backup.checksum(), known, clock);
+    let ticket = RestoreTicket::issue(generate_cluster_id(), backup.checksum(), known, clock);
     let ticket = ticket.map_err(BackupError::from)?;
     match ticket.clock_wait(clock) {
         Some(wait) => with_spinner("waiting for the clock", || std::thread::sleep(wait)),

@@ -1,5 +1,5 @@
 //! The id of a history, and a member's report about its copy of that history
-//! (`docs/adr/0014-history-ids.md`). Apache's servers neither send nor read any of this.
+//! (`docs/adr/0014-cluster-ids.md`). Apache's servers neither send nor read any of this.
 
 use core::fmt;
 use core::num::ParseIntError;
@@ -13,9 +13,9 @@ const MAGIC: i32 = i32::from_be_bytes(*b"ZKH1");
 
 /// The random id of a history. As text, it has 32 hexadecimal digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct HistoryId(pub u128);
+pub struct ClusterId(pub u128);
 
-/// How many members have a [`HistoryId`]. A leader keeps the id with the highest stage.
+/// How many members have a [`ClusterId`]. A leader keeps the id with the highest stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum HistoryStage {
     /// The leader of this epoch has proposed the id. A later leader may replace it.
@@ -31,7 +31,7 @@ pub enum HistoryStage {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct HistoryTag {
     /// The id.
-    pub id: HistoryId,
+    pub id: ClusterId,
     /// The stage.
     pub stage: HistoryStage,
     /// The epochs since the history got this id.
@@ -56,7 +56,7 @@ pub struct HistoryReport {
     pub committed_zxid: Zxid,
 }
 
-impl HistoryId {
+impl ClusterId {
     /// The id folded to 64 bits. A leader takes the [nonce](super::EpochStart::nonce) of its epoch
     /// from an id that its process has generated.
     #[must_use]
@@ -82,7 +82,7 @@ impl HistoryId {
 impl HistoryTag {
     /// The tag of a history that has had no epoch under this id.
     #[must_use]
-    pub fn new(id: HistoryId, stage: HistoryStage) -> Self {
+    pub fn new(id: ClusterId, stage: HistoryStage) -> Self {
         let lineage = Lineage::default();
         Self { id, stage, lineage }
     }
@@ -97,7 +97,7 @@ impl HistoryTag {
 impl HistoryStatus {
     /// The id, if it can no longer change.
     #[must_use]
-    pub fn final_id(&self) -> Option<HistoryId> {
+    pub fn final_id(&self) -> Option<ClusterId> {
         let tag = self.tag.as_ref()?;
         tag.is_final().then_some(tag.id)
     }
@@ -127,13 +127,13 @@ impl HistoryReport {
     }
 }
 
-impl fmt::Display for HistoryId {
+impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)
     }
 }
 
-impl FromStr for HistoryId {
+impl FromStr for ClusterId {
     type Err = ParseIntError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
@@ -146,7 +146,7 @@ impl FromStr for HistoryId {
 impl Record for HistoryTag {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let [high, low] = [reader.i64()?, reader.i64()?].map(i64::cast_unsigned);
-        let id = HistoryId(u128::from(high) << 64 | u128::from(low));
+        let id = ClusterId(u128::from(high) << 64 | u128::from(low));
         let stage = match reader.i64()? {
             -1 => HistoryStage::Unreplicated,
             -2 => HistoryStage::Established,

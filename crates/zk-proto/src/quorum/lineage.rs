@@ -1,6 +1,6 @@
-//! The epochs through which a history has passed (`docs/adr/0014-history-ids.md`).
+//! The epochs through which a history has passed (`docs/adr/0014-cluster-ids.md`).
 //!
-//! Two ensembles that began as copies of the same files have the same history id. Their lineages
+//! Two ensembles that began as copies of the same files have the same cluster id. Their lineages
 //! differ from their next election on.
 
 use alloc::sync::Arc;

@@ -34,7 +34,7 @@ pub use ensemble_config::{EnsembleConfig, EnsembleConfigError, GroupId, Hierarch
 pub use from_leader::{FromLeader, SNAPSHOT_SIGNATURE, put_inform, put_proposal};
 pub use from_learner::FromLearner;
 pub use heartbeat::{ElectionMessage, Heartbeat, HeartbeatEcho, PreVoteStance};
-pub use history::{HistoryId, HistoryReport, HistoryStage, HistoryStatus, HistoryTag};
+pub use history::{ClusterId, HistoryReport, HistoryStage, HistoryStatus, HistoryTag};
 pub use initial_message::{
     INITIAL_TEXT_BYTES_MAX, InitialMessage, InitialMessageError, InitialMessageFormat,
 };

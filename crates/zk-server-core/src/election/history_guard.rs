@@ -15,7 +15,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
-use zk_proto::quorum::{HistoryId, HistoryReport, HistoryStage, Notification, ServerState};
+use zk_proto::quorum::{ClusterId, HistoryReport, HistoryStage, Notification, ServerState};
 use zk_proto::{ServerId, Zxid};
 
 use crate::membership::MembershipState;
@@ -34,9 +34,9 @@ pub enum HistoryConflict {
         /// The other server.
         server: ServerId,
         /// The id of the other server's history.
-        theirs: HistoryId,
+        theirs: ClusterId,
         /// The id of this server's history.
-        ours: HistoryId,
+        ours: ClusterId,
     },
     /// The data of the two servers has the same id, but two ensembles have continued it.
     #[error(
@@ -300,7 +300,7 @@ impl HistoryGuard {
     }
 }
 
-/// Whether the sender's history id has this stage.
+/// Whether the sender's cluster id has this stage.
 fn reports_stage(vote: &Notification, stage: HistoryStage) -> bool {
     let report = vote.history.as_ref();
     report.is_some_and(|report| report.status.stage() == Some(stage))

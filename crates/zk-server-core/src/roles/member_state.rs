@@ -7,7 +7,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use zk_proto::Record as _;
 use zk_proto::quorum::{
-    EnsembleConfig, EnsembleServer, FromLeader, HistoryId, HistoryReport, HistoryStage,
+    ClusterId, EnsembleConfig, EnsembleServer, FromLeader, HistoryReport, HistoryStage,
     HistoryStatus, HistoryTag, LearnerInfo, PROTOCOL_VERSION,
 };
 use zk_proto::{ServerId, Zxid};
@@ -74,7 +74,7 @@ pub struct MemberSettings {
     /// The status on disk when the server starts.
     pub history: HistoryStatus,
     /// A random id, for the case that this server leads a history without one.
-    pub unused_history_id: HistoryId,
+    pub unused_cluster_id: ClusterId,
     /// A voter that is known to have data. An empty server then elects no empty leader.
     pub awaited_server: Option<ServerId>,
 }

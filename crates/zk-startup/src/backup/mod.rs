@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zk_proto::Zxid;
-use zk_proto::quorum::HistoryId;
+use zk_proto::quorum::ClusterId;
 use zk_server_core::SnapshotView;
 use zk_server_core::tree::{RecoveredState, Tree};
 use zk_storage::{
@@ -23,7 +23,7 @@ use crate::SnapshotViewSource;
 use loader::BackupLoader;
 pub use summary::BackupSummary;
 pub use ticket::{
-    RESTORED_EPOCH_MAX, RestoreTicket, TicketError, clock_epoch, epoch_above, generate_history_id,
+    RESTORED_EPOCH_MAX, RestoreTicket, TicketError, clock_epoch, epoch_above, generate_cluster_id,
 };
 
 /// The tree and the sessions of a backup, in memory.
@@ -204,7 +204,7 @@ impl Backup {
     pub fn restore(
         self,
         target: RestoreTarget,
-        id: HistoryId,
+        id: ClusterId,
         epoch: u32,
     ) -> Result<Zxid, BackupError> {
         if epoch <= self.zxid().epoch() || epoch > RESTORED_EPOCH_MAX {

@@ -10,7 +10,7 @@ use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use zk_proto::Zxid;
-use zk_proto::quorum::HistoryId;
+use zk_proto::quorum::ClusterId;
 
 /// The highest epoch in which a restored history may begin. It leaves 16 million elections before
 /// zxids become negative.
@@ -29,7 +29,7 @@ const ADVICE: &str = "if the restored ensemble runs, start this member with empt
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RestoreTicket {
     /// The id of the restored history.
-    pub id: HistoryId,
+    pub id: ClusterId,
     /// Its first epoch.
     pub epoch: u32,
     /// Covers the id, the epoch and the checksum of the backup.
@@ -69,7 +69,7 @@ impl RestoreTicket {
     /// # Errors
     /// [`TicketError`] if the clock is wrong.
     pub fn issue(
-        id: HistoryId,
+        id: ClusterId,
         backup_checksum: u64,
         known: Zxid,
         clock: u32,
@@ -117,7 +117,7 @@ impl RestoreTicket {
         }
     }
 
-    fn new(id: HistoryId, epoch: u32, backup_checksum: u64) -> Self {
+    fn new(id: ClusterId, epoch: u32, backup_checksum: u64) -> Self {
         let checksum = crc32fast::hash(format!("{id} {epoch} {backup_checksum}").as_bytes());
         Self {
             id,
@@ -145,8 +145,8 @@ pub const fn epoch_above(known: u32) -> u32 {
 
 /// An unused id of 128 random bits.
 #[must_use]
-pub fn generate_history_id() -> HistoryId {
-    HistoryId(rand::random())
+pub fn generate_cluster_id() -> ClusterId {
+    ClusterId(rand::random())
 }
 
 impl fmt::Display for RestoreTicket {
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     fn issue(known_epoch: u32, clock: u32) -> Result<RestoreTicket, TicketError> {
-        RestoreTicket::issue(HistoryId(5), 42, Zxid::of_epoch(known_epoch), clock)
+        RestoreTicket::issue(ClusterId(5), 42, Zxid::of_epoch(known_epoch), clock)
     }
 
     #[test]
@@ -201,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_ticket_is_valid_for_one_backup_one_history_and_six_hours() {
-        let ticket = RestoreTicket::new(HistoryId(5), 100, 42);
+        let ticket = RestoreTicket::new(ClusterId(5), 100, 42);
         assert_eq!(ticket.to_string().parse(), Ok(ticket));
         let first = Zxid::of_epoch(100).next();
         assert!(ticket.check(42, first, 21_700).is_ok());

@@ -54,7 +54,7 @@ fn disk_with_mismatch(has_epoch_1: bool) -> MemoryFileSystem {
         refused_write(Zxid::of_epoch(2).next(), !digest),
     ];
     let history = HistoryStatus {
-        tag: Some(HistoryTag::new(HistoryId(7), HistoryStage::Established)),
+        tag: Some(HistoryTag::new(ClusterId(7), HistoryStage::Established)),
         is_incomplete: false,
     };
     let txns = txns.iter().skip(usize::from(!has_epoch_1));
@@ -113,7 +113,7 @@ fn a_member_does_not_vote_with_logs_that_do_not_fit_together() {
 #[test]
 fn a_member_that_refuses_its_data_names_the_safe_way_out() {
     let disk = disk_with_mismatch(true);
-    for name in ["flushed", "historyId", "snapshot.0"] {
+    for name in ["flushed", "clusterId", "snapshot.0"] {
         disk.lose_file(&data_path(name));
     }
     let error = load(&disk, "").unwrap_err().to_string();

@@ -1,4 +1,4 @@
-//! The one way to replace a history: a snapshot, its history id and its epochs take effect
+//! The one way to replace a history: a snapshot, its cluster id and its epochs take effect
 //! together, and the old files move into a quarantined copy.
 //!
 //! | Caller | Snapshot | Id | Epochs | Kind of the copy |

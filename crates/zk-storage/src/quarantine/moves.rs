@@ -12,9 +12,9 @@ use crate::{IoError, IoOp, atomic, history_files, names};
 const MEMBER_FILES: [&str; 3] = [
     names::ACCEPTED_EPOCH_FILE,
     names::CURRENT_EPOCH_FILE,
-    names::HISTORY_ID_FILE,
+    names::CLUSTER_ID_FILE,
 ];
-/// The history id is the longest of them.
+/// The cluster id is the longest of them.
 const MEMBER_FILE_BYTES_MAX: usize = history_files::TAG_FILE_BYTES_MAX;
 
 /// Moves files of `dir` into a copy, durably. It never overwrites a file of the copy.
@@ -66,7 +66,7 @@ pub(crate) fn create_history_copy(
     Ok(id)
 }
 
-/// Adds the epochs and the history id to a copy. An unreadable file must not prevent a repair.
+/// Adds the epochs and the cluster id to a copy. An unreadable file must not prevent a repair.
 fn copy_member_files(dirs: &DataDirectories, id: CopyId) -> Result<(), IoError> {
     let target_dir = create_files_dir(dirs, id, &dirs.snap_dir)?;
     for name in MEMBER_FILES {

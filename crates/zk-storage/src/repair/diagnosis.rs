@@ -38,7 +38,7 @@ pub(super) fn check_member_files(dirs: &DataDirectories) -> Result<(), RecoverEr
     for name in [names::ACCEPTED_EPOCH_FILE, names::CURRENT_EPOCH_FILE] {
         if !has_file(name)? {
             return fault(format!(
-                "{name} is missing in {dir}: if that is intended, remove historyId too"
+                "{name} is missing in {dir}: if that is intended, remove clusterId too"
             ));
         }
     }
@@ -94,7 +94,7 @@ pub(super) fn is_corruption(dirs: &DataDirectories, error: &RecoverError) -> Res
 /// Whether this server has accepted the directories before. Apache's server writes none of these
 /// files.
 fn has_run_here(dirs: &DataDirectories) -> Result<bool, IoError> {
-    Ok(dirs.exists(&dirs.snap_dir.join(names::HISTORY_ID_FILE))?
+    Ok(dirs.exists(&dirs.snap_dir.join(names::CLUSTER_ID_FILE))?
         || read_mark(&*dirs.fs, &dirs.log_dir)?.is_some())
 }
 

@@ -33,7 +33,7 @@ impl SnapshotStore {
         let reason = QuarantineReason::new(QuarantineKind::Corrupt, cause);
         // The data matters more than the id: the next start gives a standalone server another one.
         let member_files = MemberFiles::read(self.dirs()).unwrap_or_else(|error| {
-            tracing::warn!(%error, "saving the data without its history id");
+            tracing::warn!(%error, "saving the data without its cluster id");
             MemberFiles::default()
         });
         intent::install_snapshot(self.dirs(), state.zxid, member_files, Some(&reason))?;

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use zk_proto::quorum::{HistoryId, HistoryStage, HistoryStatus, HistoryTag};
+use zk_proto::quorum::{ClusterId, HistoryStage, HistoryStatus, HistoryTag};
 use zk_proto::{Record, Zxid};
 use zk_storage::memory::{DiskFault, FaultRates, MemoryFileSystem};
 use zk_storage::{
@@ -21,7 +21,7 @@ use crate::worker::TestHost;
 
 const HISTORY: [i64; 4] = [EPOCH_1 + 1, EPOCH_1 + 2, EPOCH_1 + 3, EPOCH_3 + 1];
 fn tag() -> HistoryTag {
-    HistoryTag::new(HistoryId(7), HistoryStage::Established)
+    HistoryTag::new(ClusterId(7), HistoryStage::Established)
 }
 
 #[derive(Debug)]
@@ -174,7 +174,7 @@ fn every_fault_in_every_file_is_repaired_or_harmless() {
                 assert_eq!(data_contents(&disk), before, "{case}");
                 let is_harmless = match name {
                     "flushed" => !matches!(fault, "garbage" | "unreadable"),
-                    "historyId" => fault == "missing" || path.starts_with("/logs"),
+                    "clusterId" => fault == "missing" || path.starts_with("/logs"),
                     _ => name == "separate-logs",
                 };
                 if is_harmless {
@@ -194,7 +194,7 @@ fn every_fault_in_every_file_is_repaired_or_harmless() {
                 );
                 assert_eq!(
                     member.epochs().history().tag == Some(tag()),
-                    name != "historyId",
+                    name != "clusterId",
                     "{case}"
                 );
             }
@@ -310,7 +310,7 @@ fn the_log_directory_of_another_history_stops_the_member() {
     server
         .recovered
         .epochs
-        .tag_as_standalone(HistoryId(8))
+        .tag_as_standalone(ClusterId(8))
         .unwrap();
     drop(server);
     other.data_log_dir = "/logs".into();
@@ -345,7 +345,7 @@ fn a_forgotten_log_directory_stops_the_member() {
 fn data_of_another_version_stops_the_member() {
     let disk = member_disk(&config());
     disk.lose_file(&data_path("flushed"));
-    disk.lose_file(&data_path("historyId"));
+    disk.lose_file(&data_path("clusterId"));
     flip_bit(&disk, &data_path("snapshot.0"), 7);
     assert_stops(&disk, "cannot read any snapshot");
     disk.lose_file(&data_path("snapshot.0"));
@@ -400,7 +400,7 @@ fn the_log_of_a_member_without_epoch_files_does_not_count_as_committed() {
 fn the_whole_log_of_a_standalone_server_counts_as_committed() {
     let disk = disk_with_three_epochs();
     let epochs = StorageServer::start(&disk).recovered.epochs;
-    epochs.tag_as_standalone(HistoryId(7)).unwrap();
+    epochs.tag_as_standalone(ClusterId(7)).unwrap();
     drop(epochs);
     for _ in 0..2 {
         assert_eq!(

@@ -6,7 +6,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use zk_proto::Zxid;
-use zk_proto::quorum::{HistoryId, HistoryStage, HistoryStatus, HistoryTag};
+use zk_proto::quorum::{ClusterId, HistoryStage, HistoryStatus, HistoryTag};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{QuarantineKind, RestoreTarget, StorageConfig, StorageJob, StorageWorker};
 
@@ -19,8 +19,8 @@ use crate::worker::TestHost;
 
 const OLD_HISTORY: [i64; 2] = [EPOCH_1 + 1, EPOCH_1 + 2];
 const NEW_ZXID: i64 = EPOCH_5 + 1;
-const OLD_ID: HistoryId = HistoryId(7);
-const NEW_ID: HistoryId = HistoryId(8);
+const OLD_ID: ClusterId = ClusterId(7);
+const NEW_ID: ClusterId = ClusterId(8);
 
 type Outcome = Result<(), Box<dyn Error>>;
 
@@ -213,7 +213,7 @@ fn assert_old_history_is_quarantined(
     };
     assert_eq!(copy.kind, kind, "{case}");
     assert_eq!(zxids_in_copy(disk, copy), OLD_HISTORY, "{case}");
-    let id = disk.content(&copy.data_dir.join("version-2/historyId"));
+    let id = disk.content(&copy.data_dir.join("version-2/clusterId"));
     let old_id = OLD_ID.to_string();
     assert!(id.unwrap().starts_with(old_id.as_bytes()), "{case}");
     assert_eq!(disk.content(&data_path("intent")), None, "{case}");

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use zk_proto::quorum::HistoryId;
+use zk_proto::quorum::ClusterId;
 use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnRecord, Zxid};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
@@ -15,7 +15,7 @@ use crate::common::{
     disk_with_three_epochs, file_checksums, recovered_zxids, txn_record,
 };
 
-const RESTORED_ID: HistoryId = HistoryId(77);
+const RESTORED_ID: ClusterId = ClusterId(77);
 
 fn restore_into(target: RestoreTarget) -> bool {
     let mut state = TestState::sample();
@@ -56,7 +56,7 @@ fn crash_at_each_call(
 fn assert_restored(disk: &MemoryFileSystem, config: &StorageConfig) {
     let server = StorageServer::start_with(disk, config.clone()).unwrap();
     assert_eq!(server.state.history(), [99]);
-    let id = disk.content(&data_path("historyId")).unwrap();
+    let id = disk.content(&data_path("clusterId")).unwrap();
     assert!(id.starts_with(format!("{RESTORED_ID} unreplicated").as_bytes()));
 }
 

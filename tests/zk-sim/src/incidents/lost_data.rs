@@ -113,7 +113,7 @@ impl World {
         self.start_all();
         let do_all_run = self.servers.iter().all(|server| server.process.is_some());
         // A quorum without ids looks like Apache's data, and may choose a new id (ADR 14).
-        let may_choose_new_id = self.is_quorum_by(|server| !server.has_final_history_id());
+        let may_choose_new_id = self.is_quorum_by(|server| !server.has_final_cluster_id());
         let has_intact_quorum = self.is_quorum_by(|server| !server.is_incomplete());
         if do_all_run && has_intact_quorum && !may_choose_new_id {
             return self.check_full_recovery();
@@ -161,7 +161,7 @@ impl World {
     }
 
     /// Most servers get old copies of their volumes, and continue from there. The others return
-    /// with the same history id, and with a lower, the same or a higher epoch.
+    /// with the same cluster id, and with a lower, the same or a higher epoch.
     pub(super) fn roll_back_majority(&mut self) -> StageResult {
         let survivors = self.draw_next_minority();
         if survivors.is_empty() {
@@ -176,7 +176,7 @@ impl World {
         // Data that only Apache's server has used has no id, and no record of its epochs.
         let has_ids = self.ctx.random.chance(500);
         for &no in survivors.iter().filter(|_| !has_ids) {
-            let path = Path::new(VERSION_DIR).join("historyId");
+            let path = Path::new(VERSION_DIR).join("clusterId");
             self.server(no.into()).disk.lose_file(&path);
         }
         // Other writes can then hide a loss from the learner, and so can equal epochs (ADR 19).

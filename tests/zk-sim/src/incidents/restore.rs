@@ -4,7 +4,7 @@ use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 
-use zk_proto::quorum::HistoryId;
+use zk_proto::quorum::ClusterId;
 use zk_startup::backup::epoch_above;
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{RestoreTarget, StorageConfig};
@@ -19,7 +19,7 @@ use crate::world::World;
 /// The arguments of `zk restore`.
 struct RestoreCommand {
     source: MemoryFileSystem,
-    id: HistoryId,
+    id: ClusterId,
     epoch: u32,
 }
 
@@ -34,7 +34,7 @@ impl World {
             .find(|server| server.has_intact_volume());
         let command = RestoreCommand {
             source: source.expect("a quorum is intact").disk.copy_files(),
-            id: HistoryId(u128::from(self.ctx.random.next()) << 64),
+            id: ClusterId(u128::from(self.ctx.random.next()) << 64),
             epoch: epoch_above(self.ctx.checker.newest_zxid().epoch()),
         };
         self.write_canary(CanaryZnode::SECOND)?;

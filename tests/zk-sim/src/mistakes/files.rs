@@ -24,7 +24,7 @@ pub(super) enum FileKind {
     MyId,
     /// `acceptedEpoch` and `currentEpoch`.
     Epochs,
-    HistoryId,
+    ClusterId,
     Logs,
     FlushedMark,
     Snapshots,
@@ -36,7 +36,7 @@ impl FileKind {
     pub(super) const CONFIG: &[Self] = &[Self::Config, Self::DynamicConfig];
     pub(super) const DATA: &[Self] = &[
         Self::Epochs,
-        Self::HistoryId,
+        Self::ClusterId,
         Self::Logs,
         Self::FlushedMark,
         Self::Snapshots,
@@ -59,7 +59,7 @@ impl FileKind {
             (VERSION_DIR, "snapshot") => Some(Self::Snapshots),
             (DATA_DIR | VERSION_DIR, _) => Some(match file_name(path) {
                 "acceptedEpoch" | "currentEpoch" => Self::Epochs,
-                "historyId" => Self::HistoryId,
+                "clusterId" => Self::ClusterId,
                 "flushed" => Self::FlushedMark,
                 _ => Self::OtherData,
             }),
@@ -198,7 +198,7 @@ impl ServerFiles {
         }
         let recovered = host.finish_recovery(sink);
         let (state, read) = recovered.expect("extended types are enabled");
-        let has_proof = state.digest_mismatch_at().is_some() && self.has_data_file("historyId");
+        let has_proof = state.digest_mismatch_at().is_some() && self.has_data_file("clusterId");
         !checker.was_logged_in_order(&read) && !has_proof
     }
 

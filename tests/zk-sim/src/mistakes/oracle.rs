@@ -73,7 +73,7 @@ impl World {
         if !server.has_intact_volume() {
             return MistakeEffect::Unbounded;
         }
-        if mistake.has_foreign_file(&[FileKind::HistoryId]) {
+        if mistake.has_foreign_file(&[FileKind::ClusterId]) {
             return MistakeEffect::OtherHistory;
         }
         let history = [FileKind::Logs, FileKind::FlushedMark, FileKind::Snapshots];
@@ -180,7 +180,7 @@ impl Mistake {
         // A member with an established id has written both epochs, and a log or a flushed mark.
         let lacks_file = self.after.count(&[FileKind::Epochs]) < 2
             || self.after.count(&[FileKind::Logs, FileKind::FlushedMark]) == 0;
-        if is_kept(FileKind::HistoryId) && lacks_file {
+        if is_kept(FileKind::ClusterId) && lacks_file {
             return Some(end.last_zxid);
         }
         if !is_kept(FileKind::Epochs) {

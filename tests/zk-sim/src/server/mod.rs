@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use zk_proto::quorum::{HistoryId, ServerState};
+use zk_proto::quorum::{ClusterId, ServerState};
 use zk_proto::{ServerId, Zxid};
 use zk_server_core::election::links::{ElectionLinks, LinksConfig};
 use zk_server_core::membership::KnownMemberships;
@@ -231,7 +231,7 @@ impl SimServer {
             hash_seed: plan.seed,
             core_seed,
             session_id_key: session_id_key.to_le_bytes(),
-            unused_history_id: HistoryId(u128::from(core_seed) << 64),
+            unused_cluster_id: ClusterId(u128::from(core_seed) << 64),
         }
     }
 

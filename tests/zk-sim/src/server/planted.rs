@@ -1,7 +1,7 @@
 //! The bugs of [`PlantedBug`] in a server, except those of its disk and storage.
 
 use zk_proto::quorum::{
-    EnsembleConfig, FromLeader, FromLearner, HistoryId, HistoryStage, HistoryTag, PreVoteStance,
+    ClusterId, EnsembleConfig, FromLeader, FromLearner, HistoryStage, HistoryTag, PreVoteStance,
     ServerState,
 };
 use zk_proto::{EventType, OpCode, Request, Xid, Zxid};
@@ -31,10 +31,10 @@ impl SimServer {
 /// Changes the facts with which a member starts.
 pub(super) fn distort_settings(planted: PlantedBug, settings: &mut MemberSettings) {
     match planted {
-        PlantedBug::HistoryIdIgnored => {
-            settings.unused_history_id = HistoryId(0);
+        PlantedBug::ClusterIdIgnored => {
+            settings.unused_cluster_id = ClusterId(0);
             if let Some(tag) = &mut settings.history.tag {
-                *tag = HistoryTag::new(HistoryId(0), tag.stage);
+                *tag = HistoryTag::new(ClusterId(0), tag.stage);
             }
         }
         PlantedBug::CorruptMemberVotes => {

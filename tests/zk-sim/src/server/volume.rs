@@ -265,7 +265,7 @@ impl SimServer {
             .is_some_and(|status| status.is_incomplete)
     }
 
-    pub(crate) fn has_final_history_id(&self) -> bool {
+    pub(crate) fn has_final_cluster_id(&self) -> bool {
         self.history_status()
             .is_some_and(|status| status.final_id().is_some())
     }

@@ -43,7 +43,7 @@ pub(super) const CHECKS: &[DoctorCheck] = &[
     check(
         "history",
         unity::check_history,
-        "Only zk-server has a history id. Rely on the digests.",
+        "Only zk-server has a cluster id. Rely on the digests.",
     ),
     check("membership", unity::check_membership, READ_SETTINGS),
     check(

@@ -18,7 +18,7 @@ const NOW_S: i64 = 1_000_000;
 const SRVR: &str = "Zookeeper version: 3.9.5-zk-server.1, built on 2026\nZxid: 0x100000109\n";
 const APACHE_CONF: &str = "clientPort=-1 secureClientPort=2281 dataLogSize=1 tickTime=2000 \
     initLimit=10 syncLimit=5 minSessionTimeout=4000 maxSessionTimeout=40000 maxClientCnxns=60";
-const EXTRA_CONF: &str = "historyId=a dataDirFileSystem=disk dataLogDirFileSystem=disk \
+const EXTRA_CONF: &str = "clusterId=a dataDirFileSystem=disk dataLogDirFileSystem=disk \
     forceSync=yes snapshot.trust.empty=false txnLog.acceptHoles=false digest.enabled=true \
     jute.maxbuffer=1000 extendedTypesEnabled=false enforceQuota=false keeper.featureFlags=false \
     reconfigEnabled=true localSessionsEnabled=false localSessionsUpgradingEnabled=false \
@@ -169,7 +169,7 @@ srvr | Mode: leader | Problem leader: not one ensemble: there are several leader
 srvr | Mode: standalone | Problem leader: not one ensemble: a standalone server
 srvr | Mode: standalone | Skipped lag: the servers are not one ensemble
 srvr | Mode: leader | Skipped voters: the servers are not one ensemble
-conf | historyId=b | Problem history: not one ensemble
+conf | clusterId=b | Problem history: not one ensemble
 members | server.4=zk4:2888:3888 | Problem membership: not one ensemble
 hash | 100000100: 8 | Problem digests: not one ensemble: the digests of zk1:1 and zk3:1 differ
 mntr | digest_mismatches_count=2 | Problem digests: zk3:1: its tree has differed

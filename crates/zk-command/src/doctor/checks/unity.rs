@@ -91,7 +91,7 @@ pub(super) fn check_history(examination: &EnsembleExamination, outcome: &mut Che
     });
     outcome.require_all_members(survey);
     if survey.servers.len() > 1 {
-        outcome.read_all(survey, |server| server.setting::<String>("historyId"));
+        outcome.read_all(survey, |server| server.setting::<String>("clusterId"));
     }
 }
 

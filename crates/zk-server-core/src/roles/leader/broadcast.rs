@@ -569,7 +569,7 @@ impl Leader {
                 return Err(LeaveReason::QuorumLost);
             }
             // A reconfig may have changed the voters.
-            self.finalize_history_id(ctx);
+            self.finalize_cluster_id(ctx);
         }
         self.send_pings(ctx);
         Ok(())

@@ -24,9 +24,9 @@
 //! A learner that connects later goes through the same stages alone.
 
 mod broadcast;
+mod cluster_id;
 mod confirmation;
 mod future_voters;
-mod history_id;
 mod id_conflicts;
 mod next_voters;
 mod reconfig;
@@ -690,7 +690,7 @@ impl Leader {
         };
         if quorums.can_begin_epoch(takes_part, is_covered) {
             self.stage = LeaderStage::WritingCurrentEpoch;
-            self.choose_history_id(ctx);
+            self.choose_cluster_id(ctx);
             ctx.member
                 .persist_epoch(ctx.replica, EpochUpdate::Current(self.epoch));
         }
@@ -802,7 +802,7 @@ impl Leader {
             self.sync_waiting_learners(ctx);
         }
         if matches!(self.stage, LeaderStage::Broadcast(_)) {
-            self.finalize_history_id(ctx);
+            self.finalize_cluster_id(ctx);
             for link in self.links_in_stage(LearnerStage::NewLeaderAcked) {
                 let learner = self.learners.get_mut(&link).expect("the link is open");
                 learner.stage = LearnerStage::Active;

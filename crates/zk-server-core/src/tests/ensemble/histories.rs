@@ -261,7 +261,7 @@ fn a_leader_whose_tree_differs_does_not_replace_the_trees_of_its_followers() {
 impl CoreEnsemble {
     /// An ensemble in which two of three servers have lost their disks, serve without the third,
     /// and have created the znode `/new`. The third server is down. It has data of a newer epoch,
-    /// with the znode `/old`. Like the data of Apache's server, it has no history id.
+    /// with the znode `/old`. Like the data of Apache's server, it has no cluster id.
     fn with_wiped_majority() -> (Self, ServerId) {
         let mut ensemble = Self::with_leader(3, 0);
         ensemble.restart_all();
@@ -312,7 +312,7 @@ fn a_quorum_that_has_served_does_not_elect_a_member_with_data_of_a_newer_epoch()
 }
 
 /// An ensemble that starts again without data numbers its epochs and transactions from 1 again.
-/// The member that returns has no history id, and its old transactions in a log or in a snapshot.
+/// The member that returns has no cluster id, and its old transactions in a log or in a snapshot.
 #[test]
 fn a_member_with_other_transactions_under_the_same_zxids_takes_a_snapshot() {
     let cases = [(1, 500), (3, 500), (5, 500), (1, 0), (3, 0), (2, 1)];

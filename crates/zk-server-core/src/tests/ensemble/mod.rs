@@ -14,6 +14,7 @@ mod network;
 
 // The tests.
 mod broadcast;
+mod cluster_ids;
 mod deadlines;
 mod disconnects;
 mod election;
@@ -21,7 +22,6 @@ mod epochs;
 mod failover;
 mod future_voters;
 mod histories;
-mod history_ids;
 mod leader_changes;
 mod local_sessions;
 mod next_voters;
@@ -42,7 +42,7 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{
-    ElectionMessage, EnsembleConfig, FromLeader, FromLearner, HistoryId, HistoryStatus,
+    ClusterId, ElectionMessage, EnsembleConfig, FromLeader, FromLearner, HistoryStatus,
     Notification, ServerState,
 };
 use zk_proto::{
@@ -164,7 +164,7 @@ impl CoreEnsemble {
                 force_snapshot_sync: false,
                 epoch_txns_max: MemberSettings::EPOCH_TXNS_MAX,
                 history: HistoryStatus::default(),
-                unused_history_id: HistoryId(0),
+                unused_cluster_id: ClusterId(0),
                 awaited_server: None,
             },
             faults: InjectedFaults::default(),
@@ -217,7 +217,7 @@ impl CoreEnsemble {
             id,
             own_line: own_line(id),
             history: disk.status.clone(),
-            unused_history_id: HistoryId(u128::from(self.last_id) << 64),
+            unused_cluster_id: ClusterId(u128::from(self.last_id) << 64),
             ..self.settings.clone()
         };
         let election = ElectionConfig {

@@ -422,7 +422,7 @@ fn a_reconfig_reaches_observers_through_followers() {
 }
 
 /// The voters have lost their disks, and are in the same epoch again with a shorter history. The
-/// observer's data has no history id.
+/// observer's data has no cluster id.
 #[test]
 fn an_observer_that_is_ahead_of_all_followers_turns_to_the_leader() {
     let mut ensemble = with_observer_masters(1);

@@ -1,4 +1,4 @@
-//! Members with different history ids never mix, and an empty member does not help to lose writes.
+//! Members with different cluster ids never mix, and an empty member does not help to lose writes.
 
 use zk_proto::quorum::HistoryStage;
 

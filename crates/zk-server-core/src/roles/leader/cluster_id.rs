@@ -17,7 +17,7 @@ use crate::roles::sync::{LearnerHandler, send_packets};
 
 impl Leader {
     /// Chooses the id, after a quorum has accepted the epoch.
-    pub(super) fn choose_history_id(&mut self, ctx: &mut RoleContext<'_>) {
+    pub(super) fn choose_cluster_id(&mut self, ctx: &mut RoleContext<'_>) {
         if ctx.member.history.final_id().is_some() {
             return;
         }
@@ -34,7 +34,7 @@ impl Leader {
         let tag = match highest.cloned() {
             Some(tag) if tag.is_final() => tag,
             Some(tag) => HistoryTag { stage, ..tag },
-            None => HistoryTag::new(ctx.member.settings.unused_history_id, stage),
+            None => HistoryTag::new(ctx.member.settings.unused_cluster_id, stage),
         };
         self.set_history_tag(ctx, &tag);
     }
@@ -47,13 +47,13 @@ impl Leader {
         tag.lineage = tag.lineage.continued_by(EpochStart {
             epoch: self.epoch,
             previous_zxid: ctx.member.appended_zxid,
-            nonce: ctx.member.settings.unused_history_id.nonce(),
+            nonce: ctx.member.settings.unused_cluster_id.nonce(),
         });
         self.set_history_tag(ctx, &tag);
     }
 
     /// Makes the id final if a quorum has stored it. The stage follows the number of voters.
-    pub(super) fn finalize_history_id(&mut self, ctx: &mut RoleContext<'_>) {
+    pub(super) fn finalize_cluster_id(&mut self, ctx: &mut RoleContext<'_>) {
         let tag = chosen_tag(ctx.member);
         let (me, quorums) = (ctx.member.id, ctx.member.membership.quorums());
         let has_stored = |learner: &LearnerHandler| {
