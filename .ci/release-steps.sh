@@ -37,7 +37,7 @@ check_checksums() {
     diff <(cut -c 67- SHA256SUMS) <(printf '%s\n' * | grep -vx SHA256SUMS)
 }
 
-# The lists have the crates of the programs and the packages of the image, and nothing that only
+# The lists have the crates of the binaries and the packages of the image, and nothing that only
 # tests or builds need.
 check_sbom() {
     install_debian_packages jq
@@ -78,14 +78,14 @@ check_arm64() {
 check_chart() {
     local chart=$dist/zk-server-$version.tgz
     install_chart_tools
-    enter_temporary_folder
+    enter_temporary_directory
     helm lint --strict "$chart"
     helm template zookeeper "$chart" >default.yaml
     kubernetes-validate --strict --quiet default.yaml
     # The chart starts the image of this release, from any registry.
     diff <(sed -n 's|^[ -]*image: \(.*/\)\?||p' default.yaml | tr -d '"' | sort --unique) \
         <(tar --extract --to-stdout --file "$dist/zk-server-image-$version-amd64.tar.gz" manifest.json | jq -r '.[].RepoTags[]')
-    # .ci/run checks the folder with these values, and the package lacks none of its files.
+    # .ci/run checks the directory with these values, and the package lacks none of its files.
     helm template all "$chart" --values "$OLDPWD/deploy/helm/all-values.test.yaml" >packaged.yaml
     helm template all "$OLDPWD/deploy/helm" --values "$OLDPWD/deploy/helm/all-values.test.yaml" | diff - packaged.yaml
 }
@@ -106,7 +106,7 @@ check_kubernetes() {
 check_site() {
     local site=zk-server-site-$version
     install_debian_packages iproute2 wget python3
-    enter_temporary_folder
+    enter_temporary_directory
     tar --extract --file "$dist/$site.tar.gz"
     # wget follows all links, and fails if one leads to no file. A script loads the index of the search.
     # shellcheck disable=SC2016 # the inner shell expands this
@@ -120,10 +120,10 @@ check_site() {
     grep --quiet zk-server-take-over "127.0.0.2/$site"/searchindex*.js
 }
 
-enter_temporary_folder() {
-    folder=$(mktemp --directory)
-    trap 'rm -rf "$folder"' EXIT
-    cd "$folder"
+enter_temporary_directory() {
+    directory=$(mktemp --directory)
+    trap 'rm -rf "$directory"' EXIT
+    cd "$directory"
 }
 
 check_model() {

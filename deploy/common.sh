@@ -3,7 +3,7 @@
 # file in the root of the repository, run on Debian, and need no root. They read two variables:
 #
 #   ARCHITECTURE    amd64 or arm64; the default is that of this machine
-#   PROGRAMS_DIR    a folder with zk-server and zk, which replace the release build
+#   BINARIES_DIR    a directory with zk-server and zk, which replace the release build
 # shellcheck disable=SC2034 # the scripts use the variables
 
 umask 022
@@ -21,7 +21,7 @@ cargo_options=(--locked --package zk-server --package zk-command --features "aws
 is_native() { [[ $architecture == "$(dpkg --print-architecture)" ]]; }
 
 # Unpacks the current versions of the Debian packages $2... and of their dependencies into the new
-# folder $1. The package files stay in $1/packages.
+# directory $1. The package files stay in $1/packages.
 unpack_debian_packages() {
     local root=$1 package
     mkdir -p "$root"/{lists,packages}/partial "$root"/usr/{bin,sbin,lib,lib64}
@@ -46,17 +46,17 @@ run_with_libraries() {
     "${emulator[@]}" "$libraries"/ld-linux-*.so.? --library-path "$libraries" "${@:2}"
 }
 
-# Builds the programs, and puts them into the folder $1 without their symbols.
-install_programs() {
-    local folder program
-    folder=${PROGRAMS_DIR:-$(deploy/build-programs)}
+# Builds the binaries, and puts them into the directory $1 without their symbols.
+install_binaries() {
+    local directory binary
+    directory=${BINARIES_DIR:-$(deploy/build-binaries)}
     mkdir -p "$1"
-    for program in zk-server zk; do
-        "$cpu-linux-gnu-strip" -o "$1/$program" "$folder/$program"
+    for binary in zk-server zk; do
+        "$cpu-linux-gnu-strip" -o "$1/$binary" "$directory/$binary"
     done
 }
 
-# Writes the licences of the programs into the folder $1, and a Cargo.lock with the crates that
+# Writes the licences of the binaries into the directory $1, and a Cargo.lock with the crates that
 # they contain. Scanners for vulnerabilities read that file.
 describe_crates() {
     local crates manifest title
@@ -72,7 +72,7 @@ describe_crates() {
             | "\(.manifest_path)\t\($crate): \(.license) (\(.repository // ""))"' |
         while IFS=$'\t' read -r manifest title; do
             printf '\n======== %s\n\n' "$title"
-            # Crates keep the sources of C libraries in subfolders.
+            # Crates keep the sources of C libraries in subdirectories.
             find "$(dirname "$manifest")" -type f -regextype egrep \
                 -iregex '.*/((UN)?LICEN[SC]E|COPYING|NOTICE)[^/]*' -print0 | sort -z | xargs -0r cat
         done | gzip --best >"$1/THIRD-PARTY-LICENSES.gz"

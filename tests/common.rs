@@ -58,8 +58,8 @@ pub(crate) fn stop_and_check_files(ensemble: &mut Ensemble, tree: &TreeDump) {
 
 /// Whether a log file of a member contains this path.
 pub(crate) fn txn_log_contains(ensemble: &Ensemble, sid: u8, path: &[u8]) -> bool {
-    let folder = ensemble.data_dir(sid).join("version-2");
-    let logs = std::fs::read_dir(folder)
+    let directory = ensemble.data_dir(sid).join("version-2");
+    let logs = std::fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path());
     let logs = logs.filter(|path| path.to_string_lossy().contains("/log."));
@@ -73,7 +73,7 @@ pub(crate) fn unhex(text: &str) -> Bytes {
     bytes.collect()
 }
 
-/// The command for a Python program of the folder `scripts`.
+/// The command for a Python program of the directory `scripts`.
 pub(crate) fn python_command(script: &str, servers: &str) -> Command {
     let mut command = Command::new(python_interpreter());
     command.arg(script_path(script)).arg(servers);

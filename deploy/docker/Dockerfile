@@ -1,5 +1,5 @@
 # The image of zk-server. deploy/docker/build collects its files, and builds it with this file.
-# No step runs a program, so each machine can build the image for each architecture.
+# No step runs a binary, so each machine can build the image for each architecture.
 FROM scratch
 COPY root/ /
 COPY --chown=1000:1000 writable/ /
@@ -16,7 +16,7 @@ ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
     ZOO_MAX_CLIENT_CNXNS=60 \
     ZOO_STANDALONE_ENABLED=true \
     ZOO_ADMINSERVER_ENABLED=true
-# The official image has this folder.
+# The official image has this directory.
 WORKDIR /apache-zookeeper-3.9.5-bin
 VOLUME ["/data", "/datalog", "/logs"]
 # Clients, the other servers (quorum and election), and the admin server.

@@ -75,13 +75,13 @@ if [[ ${1:-} != @(zk|zkCli.sh) ]]; then
 fi
 
 # A server would begin an empty tree beside the data of Bitnami's or Confluent's image.
-# With another command or a zoo.cfg, the user has chosen the folders.
+# With another command or a zoo.cfg, the user has chosen the directories.
 if [[ $* == "zkServer.sh start-foreground" && ! -e $ZOO_DATA_DIR/version-2 &&
     ! -e $ZOO_CONF_DIR/zoo.cfg && ! -e ${ZOOCFGDIR:-/conf}/zoo.cfg ]]; then
-    for folder in "$ZOO_DATA_DIR/data" /bitnami/zookeeper/data /var/lib/zookeeper/data; do
-        if [[ -e $folder/version-2 ]]; then
-            echo "$folder has data, and $ZOO_DATA_DIR has none: set ZOO_DATA_DIR=$folder," \
-                "and ZOO_DATA_LOG_DIR to the folder whose version-2 has the files log.*" >&2
+    for directory in "$ZOO_DATA_DIR/data" /bitnami/zookeeper/data /var/lib/zookeeper/data; do
+        if [[ -e $directory/version-2 ]]; then
+            echo "$directory has data, and $ZOO_DATA_DIR has none: set ZOO_DATA_DIR=$directory," \
+                "and ZOO_DATA_LOG_DIR to the directory whose version-2 has the files log.*" >&2
             exit 2
         fi
     done
@@ -89,9 +89,9 @@ fi
 
 # As root, this script only hands the volumes to the user zookeeper. Other users may rely on their group.
 if [[ ${1:-} == zkServer.sh && $(id -u) == 0 ]]; then
-    for folder in "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR"; do
-        if [[ -w $folder ]]; then
-            find "$folder" ! -user zookeeper -exec chown -h zookeeper {} +
+    for directory in "$ZOO_DATA_DIR" "$ZOO_DATA_LOG_DIR" "$ZOO_LOG_DIR"; do
+        if [[ -w $directory ]]; then
+            find "$directory" ! -user zookeeper -exec chown -h zookeeper {} +
         fi
     done
     exec gosu zookeeper "$0" "$@"
@@ -150,7 +150,7 @@ write_myid() {
     echo "${ZOO_MY_ID:-1}" >"$ZOO_DATA_DIR/myid"
 }
 
-# Runs the function $2, which writes into the folder $1. If the user zookeeper can put links there,
+# Runs the function $2, which writes into the directory $1. If the user zookeeper can put links there,
 # root must not follow them.
 write_in() {
     if ((EUID == 0)) && gosu zookeeper test -w "$1" 2>/dev/null; then
@@ -160,7 +160,7 @@ write_in() {
     fi
 }
 
-# A container that runs another program, such as zk, may have no writable folder.
+# A container that runs another process, such as zk, may have no writable directory.
 if [[ ! -e $ZOO_CONF_DIR/zoo.cfg && -w $ZOO_CONF_DIR ]]; then
     write_in "$ZOO_CONF_DIR" write_config
 elif [[ ! -e $ZOO_CONF_DIR/zoo.cfg && -w $ZOO_DATA_DIR ]]; then

@@ -2,7 +2,7 @@
 # Runs zk purge with the arguments of Apache's zkCleanup.sh: -n COUNT, or only COUNT.
 set -euo pipefail
 
-# The user zookeeper can write the configuration and the folders, unless the server is root.
+# The user zookeeper can write the configuration and the directories, unless the server is root.
 if ((EUID == 0)) && [[ $(stat -c %u "${ZOO_DATA_DIR:-/data}/version-2") != 0 ]]; then
     exec gosu zookeeper "$0" "$@"
 fi

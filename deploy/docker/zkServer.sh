@@ -73,16 +73,16 @@ if [[ $1 == alive ]]; then
     check_alive
     exit
 elif [[ $1 == --config ]]; then
-    ZOOCFGDIR=${2:?--config needs a folder}
-    folder=$ZOOCFGDIR
+    ZOOCFGDIR=${2:?--config needs a directory}
+    directory=$ZOOCFGDIR
     shift 2
 elif [[ ${ZOOCFGDIR:-/conf} != /conf ]]; then
-    folder=$ZOOCFGDIR
+    directory=$ZOOCFGDIR
 else
     ZOOCFGDIR=${ZOO_CONF_DIR:-/conf}
-    folder=$ZOOCFGDIR
+    directory=$ZOOCFGDIR
     # The entry point writes the file there if the root file system is read-only.
-    [[ -e $folder/${2:-${ZOOCFG:-zoo.cfg}} ]] || folder=${ZOO_DATA_DIR:-/data}/conf
+    [[ -e $directory/${2:-${ZOOCFG:-zoo.cfg}} ]] || directory=${ZOO_DATA_DIR:-/data}/conf
 fi
 
 # These files usually set JVMFLAGS or SERVER_JVMFLAGS, with or without exporting them.
@@ -98,7 +98,7 @@ export JVMFLAGS
 export SERVER_JVMFLAGS="-Dzookeeper.admin.serverAddress=0.0.0.0 ${SERVER_JVMFLAGS:-}"
 
 file=${2:-${ZOOCFG:-zoo.cfg}}
-[[ $file == */* ]] || file=$folder/$file
+[[ $file == */* ]] || file=$directory/$file
 data_dir=$(sed -n 's/^\s*dataDir\s*[=:]\s*\(.*\S\).*/\1/p' "$file" 2>/dev/null | tail -n 1)
 pid_file=${ZOOPIDFILE:-${data_dir:-/data}/zookeeper_server.pid}
 

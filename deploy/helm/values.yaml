@@ -23,7 +23,7 @@ image:
   # Names of secrets.
   pullSecrets: []
 
-# Lines of zoo.cfg. The chart sets the ports, the folders and the members itself.
+# Lines of zoo.cfg. The chart sets the ports, the directories and the members itself.
 config:
   tickTime: 2000
   initLimit: 10
@@ -45,7 +45,7 @@ storage:
   className: ""
   # With a size, the transaction log gets a volume of its own.
   logSize: ""
-  # Pod N uses the claims data-NAME-N and data-log-NAME-N if they exist. This is the folder in the
+  # Pod N uses the claims data-NAME-N and data-log-NAME-N if they exist. This is the directory in the
   # first one that holds myid and version-2: `data` for a volume of Bitnami's chart.
   subPath: ""
   # Claims with other names, for an ensemble of one server.

@@ -40,8 +40,8 @@ async fn main() -> anyhow::Result<()> {
 /// again.
 async fn run_demo(servers: &str) -> anyhow::Result<()> {
     let publisher = Publisher::connect(servers).await?;
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("settings.json");
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("settings.json");
     let service = [servers, "service", file.to_str().context("no UTF-8 path")?];
 
     let mut timeline = ProcessTimeline::default();

@@ -30,8 +30,8 @@ async fn main() -> anyhow::Result<()> {
 
 /// Starts three clerks. The first one hangs while it holds the lock.
 async fn run_demo(servers: &str) -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let file = folder.path().join("tickets.json");
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("tickets.json");
     let file = file.to_str().context("no UTF-8 path")?;
 
     let mut timeline = ProcessTimeline::default();

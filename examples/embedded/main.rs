@@ -11,9 +11,9 @@ use zk_server::{RunningServer, Server};
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     for _ in 0..2 {
-        let mut servers = start_ensemble(folder.path()).await?;
+        let mut servers = start_ensemble(directory.path()).await?;
         let addresses = servers.iter().map(|server| server.local_addr().to_string());
         let addresses = addresses.collect::<Vec<_>>().join(",");
         println!("three servers are running in this process: {addresses}");
@@ -33,12 +33,12 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts three servers that store their data below `folder`. The system chooses their ports.
-async fn start_ensemble(folder: &Path) -> anyhow::Result<Vec<RunningServer>> {
+/// Starts three servers that store their data below `directory`. The system chooses their ports.
+async fn start_ensemble(directory: &Path) -> anyhow::Result<Vec<RunningServer>> {
     let members = zk_server::local_ensemble(&[0; 3])?;
     let servers = members.into_iter().map(|member| {
         Server::builder()
-            .data_dir(&folder.join(member.membership.id.to_string()))
+            .data_dir(&directory.join(member.membership.id.to_string()))
             .member(member.membership)
             .peer_listeners(member.listeners)
             .start()

@@ -16,7 +16,7 @@ use crate::databases::Databases;
 pub(crate) const COPYING_LINE_PREFIX: &str = "copies ";
 
 /// Copies tables until the process is killed.
-pub(crate) async fn run(servers: &str, name: &str, folder: &Path) -> anyhow::Result<()> {
+pub(crate) async fn run(servers: &str, name: &str, directory: &Path) -> anyhow::Result<()> {
     let zk = Client::builder()
         .servers(servers)
         // If this core is killed, another core takes over after this time.
@@ -26,7 +26,7 @@ pub(crate) async fn run(servers: &str, name: &str, folder: &Path) -> anyhow::Res
     let mut tasks = TaskPool::new(&zk, TASKS_PATH).join(name);
     while let Some(task) = tasks.next().await {
         let task = task?;
-        let databases = Databases::open(folder)?;
+        let databases = Databases::open(directory)?;
         tokio::spawn(async move {
             // After the task is dropped, another core can begin.
             let Err(error) = task.try_run(copy_table(&task, databases)).await;

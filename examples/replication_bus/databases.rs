@@ -24,8 +24,8 @@ pub(crate) struct Databases {
 
 impl Databases {
     /// Creates the tables.
-    pub(crate) fn create(folder: &Path) -> Result<Self> {
-        let databases = Self::open(folder)?;
+    pub(crate) fn create(directory: &Path) -> Result<Self> {
+        let databases = Self::open(directory)?;
         databases.source.execute_batch(
             "CREATE TABLE orders (id INTEGER PRIMARY KEY, amount INTEGER);
              CREATE TABLE payments (id INTEGER PRIMARY KEY, amount INTEGER);",
@@ -41,10 +41,10 @@ impl Databases {
         Ok(databases)
     }
 
-    pub(crate) fn open(folder: &Path) -> Result<Self> {
+    pub(crate) fn open(directory: &Path) -> Result<Self> {
         Ok(Self {
-            source: open_database(&folder.join("source.db"))?,
-            target: open_database(&folder.join("target.db"))?,
+            source: open_database(&directory.join("source.db"))?,
+            target: open_database(&directory.join("target.db"))?,
         })
     }
 

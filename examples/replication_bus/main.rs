@@ -27,18 +27,20 @@ async fn main() -> anyhow::Result<()> {
     let servers = &*servers.addresses;
     match role[..] {
         [] => run_demo(servers).await,
-        ["core", name, folder] => core::run(servers, name, folder.as_ref()).await,
-        ["shop", folder] => run_shop(folder.as_ref()).await,
+        ["core", name, directory] => core::run(servers, name, directory.as_ref()).await,
+        ["shop", directory] => run_shop(directory.as_ref()).await,
         ["status"] => print_status(servers).await,
-        _ => bail!("usage: replication_bus [SERVERS [core NAME FOLDER | shop FOLDER | status]]"),
+        _ => bail!(
+            "usage: replication_bus [SERVERS [core NAME DIRECTORY | shop DIRECTORY | status]]"
+        ),
     }
 }
 
 /// Kills cores while a shop adds rows, and then compares the databases.
 async fn run_demo(servers: &str) -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let databases = Databases::create(folder.path())?;
-    let folder = folder.path().to_str().context("no UTF-8 path")?;
+    let directory = tempfile::tempdir()?;
+    let databases = Databases::create(directory.path())?;
+    let directory = directory.path().to_str().context("no UTF-8 path")?;
     let zk = Client::connect(servers).await?;
     let tasks = TaskPool::new(&zk, TASKS_PATH);
     for (table, standby) in TABLES.into_iter().zip([Standby::Hot, Standby::Cold]) {
@@ -48,10 +50,10 @@ async fn run_demo(servers: &str) -> anyhow::Result<()> {
     }
 
     let mut timeline = ProcessTimeline::default();
-    timeline.spawn_process("shop", &[servers, "shop", folder])?;
+    timeline.spawn_process("shop", &[servers, "shop", directory])?;
     timeline.spawn_process("status", &[servers, "status"])?;
     for name in ["core-1", "core-2", "core-3"] {
-        timeline.spawn_process(name, &[servers, "core", name, folder])?;
+        timeline.spawn_process(name, &[servers, "core", name, directory])?;
     }
     for table in TABLES.into_iter().cycle().take(4) {
         let copies = format!("{COPYING_LINE_PREFIX}{table}");
@@ -68,7 +70,7 @@ async fn run_demo(servers: &str) -> anyhow::Result<()> {
         timeline
             .print_until(|line| is_copied(line) && line.name != worker)
             .await?;
-        timeline.spawn_process(&worker, &[servers, "core", &worker, folder])?;
+        timeline.spawn_process(&worker, &[servers, "core", &worker, directory])?;
     }
 
     timeline.signal("shop", Signal::KILL, "<-- kill -KILL")?;
@@ -90,8 +92,8 @@ async fn run_demo(servers: &str) -> anyhow::Result<()> {
 }
 
 /// Adds rows until the process is killed.
-async fn run_shop(folder: &Path) -> anyhow::Result<()> {
-    let databases = Databases::open(folder)?;
+async fn run_shop(directory: &Path) -> anyhow::Result<()> {
+    let databases = Databases::open(directory)?;
     for amount in 1.. {
         databases.insert_sale(amount)?;
         sleep(Duration::from_millis(20)).await;

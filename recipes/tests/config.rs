@@ -176,8 +176,8 @@ async fn a_staged_value_reaches_a_growing_share_of_the_clients() {
 
 #[tokio::test]
 async fn a_program_starts_with_the_last_valid_value_without_a_server() {
-    let folder = tempfile::tempdir().unwrap();
-    let options = ConfigOptions::default().file(folder.path().join("limits.json"));
+    let directory = tempfile::tempdir().unwrap();
+    let options = ConfigOptions::default().file(directory.path().join("limits.json"));
     let mut server = start_server().await;
     let zk = server.client().await.unwrap();
     let store = ConfigStore::new(&zk, "/c");
@@ -204,7 +204,7 @@ async fn a_program_starts_with_the_last_valid_value_without_a_server() {
     server.resume().await.unwrap();
     or_timeout(store.publish(&service_limits(2))).await.unwrap();
     wait_for_limit(&mut config, 2).await;
-    let file = std::fs::read(folder.path().join("limits.json")).unwrap();
+    let file = std::fs::read(directory.path().join("limits.json")).unwrap();
     assert_eq!(file, br#"{"connections":2}"#);
 }
 
@@ -282,8 +282,8 @@ async fn the_file_keeps_its_mode_and_unknown_fields_and_hides_no_newer_value() {
     use std::os::unix::fs::PermissionsExt;
 
     let (_server, [client]) = start_with_proxied_clients().await;
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("state/limits.json");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("state/limits.json");
     for (connections, mode) in [(1, 0o600), (2, 0o640)] {
         let value = json!({ "connections": connections, "region": "eu" });
         ConfigStore::new(&client.zk, "/c")
@@ -383,8 +383,8 @@ async fn the_history_is_bounded_and_keeps_a_container_alive() {
 #[tokio::test]
 async fn a_withdrawn_value_does_not_stay_without_a_valid_published_one() {
     let (_server, zk) = start_with_client().await;
-    let (store, folder) = (ConfigStore::new(&zk, "/c"), tempfile::tempdir().unwrap());
-    let options = ConfigOptions::default().file(folder.path().join("c.json"));
+    let (store, directory) = (ConfigStore::new(&zk, "/c"), tempfile::tempdir().unwrap());
+    let options = ConfigOptions::default().file(directory.path().join("c.json"));
     let config = Config::<u32>::with_options(&zk, "/c", options);
     let wait_for =
         async |value| wait_for_condition(|| config.current().map(|limit| *limit) == value).await;

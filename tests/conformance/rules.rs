@@ -297,7 +297,7 @@ pub(super) fn the_acl_protects_every_znode(cell: &mut TableCell) -> Result<Verdi
     Ok(Passed)
 }
 
-/// Another program stores bytes in every directory, and adds a field to every JSON object. The
+/// Another process stores bytes in every directory, and adds a field to every JSON object. The
 /// recipe still works, and keeps what it does not change.
 pub(super) fn foreign_data_stays(cell: &mut TableCell) -> Result<Verdict> {
     const BYTES: &[u8] = b"\xff\0foreign";

@@ -23,7 +23,7 @@ pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The name of the tested image. Fails the test if the image may contain old programs.
 pub(crate) fn image_name() -> &'static str {
     assert!(
-        std::env::var_os("ZK_TESTS_PROGRAMS").is_some(),
+        std::env::var_os("ZK_TESTS_BINARIES").is_some(),
         "run these tests with `cargo xtask test containers`, which builds the image first"
     );
     "zk-server"

@@ -11,19 +11,19 @@ use crate::common::{image_name, run_cleanup_program, run_program};
 /// The services of a compose file. Dropping this removes them, even if the test has failed.
 struct ComposeProject {
     file: PathBuf,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl ComposeProject {
     fn start(name: &str, text: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        // Compose uses the name of the folder for everything that it creates.
-        let file = folder.path().join(name).join("compose.yaml");
+        let directory = tempfile::tempdir().unwrap();
+        // Compose uses the name of the directory for everything that it creates.
+        let file = directory.path().join(name).join("compose.yaml");
         std::fs::create_dir(file.parent().unwrap()).unwrap();
         std::fs::write(&file, text).unwrap();
         let project = Self {
             file,
-            _folder: folder,
+            _directory: directory,
         };
         project.run_compose(&["up", "--detach"]);
         project

@@ -78,7 +78,7 @@ async fn a_container_that_can_write_only_to_its_volumes_becomes_healthy_and_stop
 
 #[tokio::test]
 async fn the_server_uses_configuration_files_that_are_mounted_read_only() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let files = [
         ("zoo.cfg", "dataDir=/data\nclientPort=2191\n"),
         ("zookeeper-env.sh", "WORDS=${UNSET}srvr,ruok\n"),
@@ -89,7 +89,7 @@ async fn the_server_uses_configuration_files_that_are_mounted_read_only() {
     ];
     let mut request = server_container_request();
     for (name, text) in files {
-        let file = folder.path().join(name);
+        let file = directory.path().join(name);
         std::fs::write(&file, text).unwrap();
         let mount = Mount::bind_mount(file.to_str().unwrap(), format!("/conf/{name}"));
         request = request.with_mount(mount.with_access_mode(AccessMode::ReadOnly));
@@ -246,9 +246,9 @@ async fn other_start_commands_of_the_official_image_work() {
 }
 
 #[tokio::test]
-async fn one_folder_can_be_both_volumes() {
-    let folder = tempfile::tempdir().unwrap();
-    let mount = |target| Mount::bind_mount(folder.path().to_str().unwrap(), target);
+async fn one_directory_can_be_both_volumes() {
+    let directory = tempfile::tempdir().unwrap();
+    let mount = |target| Mount::bind_mount(directory.path().to_str().unwrap(), target);
     for command in ["create /a hello", "get /a"] {
         let request = server_container_request().with_mount(mount("/data"));
         let server = request.with_mount(mount("/datalog")).start().await.unwrap();
@@ -259,11 +259,11 @@ async fn one_folder_can_be_both_volumes() {
 
 #[tokio::test]
 async fn root_follows_no_link_and_runs_no_file_of_the_servers_user() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for (name, target) in [("link", "/docker-entrypoint.sh"), ("broken", "/nowhere")] {
-        std::os::unix::fs::symlink(target, folder.path().join(name)).unwrap();
+        std::os::unix::fs::symlink(target, directory.path().join(name)).unwrap();
     }
-    let mount = Mount::bind_mount(folder.path().to_str().unwrap(), "/data");
+    let mount = Mount::bind_mount(directory.path().to_str().unwrap(), "/data");
     let server = server_container_request()
         .with_mount(mount)
         .start()
@@ -278,11 +278,11 @@ async fn root_follows_no_link_and_runs_no_file_of_the_servers_user() {
 
 #[tokio::test]
 async fn the_volumes_get_a_new_owner_and_keep_their_group() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("file");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("file");
     std::fs::write(&file, "").unwrap();
     let group = file.metadata().unwrap().gid();
-    let mount = Mount::bind_mount(folder.path().to_str().unwrap(), "/data");
+    let mount = Mount::bind_mount(directory.path().to_str().unwrap(), "/data");
     let request = server_container_request().with_mount(mount);
     let server = request.start().await.unwrap();
     let owners = exec_script(&server, "stat -c %u:%g /data /data/file").await;

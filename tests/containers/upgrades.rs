@@ -44,11 +44,11 @@ async fn a_rolling_upgrade_from_apache_zookeeper_loses_no_session_and_no_write()
     for id in ids_with_leader_last(&ensemble).await {
         writers.wait_for_more_writes();
         if apache.is_some() {
-            assert_eq!(server_program_name(&ensemble, id).await, "java");
+            assert_eq!(server_binary_name(&ensemble, id).await, "java");
         }
         ensemble.upgrade(id, image_name(), IMAGE_TAG).await.unwrap();
         ensemble.wait_until_serving(&[id]).await.unwrap();
-        assert_eq!(server_program_name(&ensemble, id).await, "zk-server");
+        assert_eq!(server_binary_name(&ensemble, id).await, "zk-server");
     }
     writers.wait_for_more_writes();
     print_longest_pause("upgrade", &writers.stop_and_check(&ensemble));
@@ -60,8 +60,8 @@ struct ApacheImage(String);
 impl ApacheImage {
     fn build() -> Self {
         let dockerfile = format!("FROM {}\nHEALTHCHECK NONE\nCOPY . /\n", image_name());
-        let folder = tempfile::tempdir().unwrap();
-        let root = folder.path().to_str().unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path().to_str().unwrap();
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/apache-rootfs");
         run_program(script, &[root], "");
         let name = format!("zk-tests-apache-{}", std::process::id());
@@ -85,7 +85,7 @@ async fn ids_with_leader_last(ensemble: &Ensemble) -> Vec<u8> {
     ids
 }
 
-async fn server_program_name(ensemble: &Ensemble, id: u8) -> String {
+async fn server_binary_name(ensemble: &Ensemble, id: u8) -> String {
     exec_script(ensemble.server(id), "cat /proc/1/comm").await
 }
 

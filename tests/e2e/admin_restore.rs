@@ -22,7 +22,7 @@ const RATE_LIMIT_KEY: &str = "admin.rateLimiterIntervalInMS";
 fn curl(ensemble: &Ensemble, sid: u8, command: &str, args: &[&str]) -> (u16, String) {
     let mut curl = Command::new("curl");
     let mut scheme = "http";
-    if ensemble.folder().join("admin.crt").exists() {
+    if ensemble.directory().join("admin.crt").exists() {
         scheme = "https";
         curl.args([
             "--cacert",
@@ -37,7 +37,7 @@ fn curl(ensemble: &Ensemble, sid: u8, command: &str, args: &[&str]) -> (u16, Str
     let url = format!("{scheme}://{host}:8080/commands/{command}");
     curl.args(["--noproxy", "*", "-sSw", " %{http_code}", &url])
         .args(args);
-    let (printed, _) = run_program(curl.current_dir(ensemble.folder()), "");
+    let (printed, _) = run_program(curl.current_dir(ensemble.directory()), "");
     let (body, status) = printed.rsplit_once(' ').unwrap();
     (status.parse().unwrap(), body.to_owned())
 }
@@ -291,7 +291,7 @@ fn a_bad_upload_changes_nothing() {
     let settings = EnsembleSettings::standalone(Ours).set(RATE_LIMIT_KEY, "0");
     let ensemble = start_with_backup(settings.set("extendedTypesEnabled", "false"));
     let mut client = connect(ensemble.address(1));
-    let intact = fs::read(ensemble.folder().join("backup.zk")).unwrap();
+    let intact = fs::read(ensemble.directory().join("backup.zk")).unwrap();
     let mut flipped = intact.clone();
     flipped[25] ^= 1;
     // This change keeps the Adler-32 of the file, so only the digest of the tree differs.
@@ -309,7 +309,7 @@ fn a_bad_upload_changes_nothing() {
         (with_ttl, "extendedTypesEnabled"),
         (&renamed, "inconsistent"),
     ] {
-        fs::write(ensemble.folder().join("bad.zk"), bytes).unwrap();
+        fs::write(ensemble.directory().join("bad.zk"), bytes).unwrap();
         let (status, body) = upload(&ensemble, 1, "@bad.zk");
         assert!(status == 400 && body.contains(reason), "{status} {body}");
     }

@@ -116,8 +116,8 @@ fn a_restored_copy_has_its_own_members_and_repairs_an_empty_one() {
     page.follow("Back up", &mut original);
     let mut copy = Ensemble::start_secured(&settings);
     fs::copy(
-        original.folder().join("backup.zk"),
-        copy.folder().join("backup.zk"),
+        original.directory().join("backup.zk"),
+        copy.directory().join("backup.zk"),
     )
     .unwrap();
     restore_and_compare(&mut copy, &tree_of(&original, 1));

@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use zk_tests::ServerKind::{self, Ours};
-use zk_tests::{Ensemble, EnsembleSettings, GuidePage, PeerType, program_path, read_synced_tree};
+use zk_tests::{Ensemble, EnsembleSettings, GuidePage, PeerType, binary_path, read_synced_tree};
 
 use super::backup::restore;
 use super::reconfig::{ReconfigWriters, read_membership, voters};
@@ -38,7 +38,7 @@ fn assert_voters(ensemble: &Ensemble, sids: &[u8]) {
 }
 
 fn member_command(ensemble: &Ensemble, args: &[&str]) -> Command {
-    let mut zk = Command::new(program_path("zk"));
+    let mut zk = Command::new(binary_path("zk"));
     zk.args(["--server", &ensemble.address(1).to_string()]);
     zk.args(["--auth", "digest:super:golden", "member"])
         .args(args);
@@ -171,8 +171,8 @@ fn the_first_zoo_cfg_undoes_a_reconfig_only_together_with_a_restore() {
             ensemble.stop(sid);
         }
         for sid in ensemble.sids() {
-            let folder = ensemble.data_dir(sid);
-            fs::copy(folder.join("zoo.cfg.bak"), folder.join("zoo.cfg")).unwrap();
+            let directory = ensemble.data_dir(sid);
+            fs::copy(directory.join("zoo.cfg.bak"), directory.join("zoo.cfg")).unwrap();
         }
     };
     write_first_files(&mut ensemble);

@@ -43,8 +43,8 @@ fn assert_changed(event: &WatchEvent, expected: &str) {
 
 /// Tests every operation. Each group of tests uses its own part of the tree.
 pub(crate) async fn check_every_operation(kind: ServerKind) {
-    let folder = tempfile::tempdir().unwrap();
-    let server = &ServerProcess::start(kind, &ServerSettings::new(folder.path()));
+    let directory = tempfile::tempdir().unwrap();
+    let server = &ServerProcess::start(kind, &ServerSettings::new(directory.path()));
     let zk = connect_client(server, "").await;
     check_operations(&zk.chroot("/operations").unwrap()).await;
     check_create_modes(&zk.chroot("/modes").unwrap()).await;
@@ -242,8 +242,8 @@ async fn watches_of_all_kinds_share_a_path() {
 
 /// Each watcher receives each of its events once, in whichever order the watches are set.
 pub(crate) async fn check_merged_watches(kind: ServerKind) {
-    let folder = tempfile::tempdir().unwrap();
-    let server = ServerProcess::start(kind, &ServerSettings::new(folder.path()));
+    let directory = tempfile::tempdir().unwrap();
+    let server = ServerProcess::start(kind, &ServerSettings::new(directory.path()));
     let proxy = zk_testkit::FaultProxy::start(server.address())
         .await
         .unwrap();
@@ -486,8 +486,8 @@ async fn every_operation_works_against_ours() {
 /// Restarts the server. The session stays open, persistent watches report a gap, and one-shot
 /// watches miss nothing.
 pub(crate) async fn check_server_restart(kind: ServerKind) {
-    let folder = tempfile::tempdir().unwrap();
-    let settings = ServerSettings::new(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let settings = ServerSettings::new(directory.path());
     let server = ServerProcess::start(kind, &settings);
     let zk = connect_client(&server, "").await;
     let session = zk.session();
@@ -521,8 +521,8 @@ async fn sessions_and_watches_outlive_a_restart_of_ours() {
 /// All servers refuse a client that has seen newer transactions than they have. It must notice that
 /// these are gone for good.
 pub(crate) async fn check_lost_data(kind: ServerKind) {
-    let folder = tempfile::tempdir().unwrap();
-    let settings = ServerSettings::new(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let settings = ServerSettings::new(directory.path());
     let server = ServerProcess::start(kind, &settings);
     let zk = connect_client(&server, "").await;
     let session = zk.session();
@@ -534,7 +534,7 @@ pub(crate) async fn check_lost_data(kind: ServerKind) {
     let mut stream = zk.watch("/a").await.unwrap();
     let address = server.address();
     server.kill();
-    std::fs::remove_dir_all(folder.path().join("version-2")).unwrap();
+    std::fs::remove_dir_all(directory.path().join("version-2")).unwrap();
     let _server = ServerProcess::start_at(kind, &settings, address);
     let end = timeout(WAIT_MAX, session.ended()).await.unwrap();
     assert_eq!(end, SessionEnd::HistoryLost);

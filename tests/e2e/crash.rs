@@ -135,8 +135,8 @@ fn every_acknowledged_write_survives_thirty_kills() {
 
 pub(crate) fn kill_under_load(kills: usize) {
     let mut random = StdRng::seed_from_u64(super::seed());
-    let folder = tempfile::tempdir().unwrap();
-    let settings = ServerSettings::new(folder.path()).with_config_line("snapCount=2000");
+    let directory = tempfile::tempdir().unwrap();
+    let settings = ServerSettings::new(directory.path()).with_config_line("snapCount=2000");
 
     let mut server = ServerProcess::start(ServerKind::Ours, &settings);
     let mut client = connect(server.address());

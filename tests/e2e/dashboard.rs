@@ -62,17 +62,17 @@ async fn each_query_of_the_dashboard_has_a_result() {
         }
     });
 
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let targets = targets.map(|port| format!("127.0.0.1:{port}"));
     let job = json!({ "job_name": "zk", "static_configs": [{ "targets": targets }] });
     let config = json!({ "global": { "scrape_interval": "2s" }, "scrape_configs": [job] });
-    std::fs::write(folder.path().join("prometheus.yaml"), config.to_string()).unwrap();
+    std::fs::write(directory.path().join("prometheus.yaml"), config.to_string()).unwrap();
     let address = reserve_address();
     let mut prometheus = Command::new("prometheus");
     prometheus.args(["--config.file=prometheus.yaml", "--storage.tsdb.path=data"]);
     prometheus
         .arg(format!("--web.listen-address={address}"))
-        .current_dir(&folder);
+        .current_dir(&directory);
     let _prometheus = prometheus
         .stderr(Stdio::null())
         .kill_on_drop(true)

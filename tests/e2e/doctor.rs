@@ -15,8 +15,8 @@ use serde_json::Value;
 use zk_proto::{CreateMode, MultiOp, Request};
 use zk_tests::ServerKind::{self, Ours};
 use zk_tests::{
-    Ensemble, EnsembleSettings, LoadSettings, SUPER_DIGEST, WriteLoad, create_op, prepare_load,
-    program_path, wait_until,
+    Ensemble, EnsembleSettings, LoadSettings, SUPER_DIGEST, WriteLoad, binary_path, create_op,
+    prepare_load, wait_until,
 };
 
 use crate::common::{WAIT_MAX, connect, create_persistent, run_program};
@@ -88,7 +88,7 @@ impl DoctorRun {
 
 fn zk_command(servers: &[SocketAddr]) -> Command {
     let servers: Vec<_> = servers.iter().map(ToString::to_string).collect();
-    let mut zk = Command::new(program_path("zk"));
+    let mut zk = Command::new(binary_path("zk"));
     zk.args(["--server", &servers.join(",")]);
     zk
 }
@@ -163,7 +163,7 @@ fn unsafe_settings_of_one_member_and_large_znodes_are_found() {
 #[test]
 fn a_small_disk_in_memory_that_is_nearly_full_is_found() {
     let mut ensemble = Ensemble::new(&EnsembleSettings::standalone(Ours));
-    let log_dir = ensemble.folder().join("log").display().to_string();
+    let log_dir = ensemble.directory().join("log").display().to_string();
     let script = r#"mkdir "$0" && mount -t tmpfs -o size=100m none "$0" &&
         fallocate -l 96M "$0/filler" && exec "$@""#;
     ensemble.configure(1, |mut settings| {
@@ -254,8 +254,8 @@ fn two_leaders_are_not_one_ensemble() {
 fn an_ensemble_with_tls_and_sasl_is_checked_through_one_member() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/tls");
     let file = |name| golden.join(name).display().to_string();
-    let folder = tempfile::tempdir().unwrap();
-    let jaas = folder.path().join("jaas.conf");
+    let directory = tempfile::tempdir().unwrap();
+    let jaas = directory.path().join("jaas.conf");
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule required";
     fs::write(
         &jaas,

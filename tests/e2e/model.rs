@@ -97,8 +97,8 @@ impl ConnectedClients {
 }
 
 /// The log of a server that has stopped.
-fn read_txn_log(folder: &Path) -> Vec<TxnRecord> {
-    let files = std::fs::read_dir(folder)
+fn read_txn_log(directory: &Path) -> Vec<TxnRecord> {
+    let files = std::fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path());
     let is_log = |path: &std::path::PathBuf| path.file_stem().is_some_and(|stem| stem == "log");
@@ -118,8 +118,8 @@ fn read_txn_log(folder: &Path) -> Vec<TxnRecord> {
 
 pub(crate) fn compare_with_model(kind: ServerKind) {
     for seed in SEEDS {
-        let folder = tempfile::tempdir().unwrap();
-        let settings = ServerSettings::new(folder.path())
+        let directory = tempfile::tempdir().unwrap();
+        let settings = ServerSettings::new(directory.path())
             .with_system_property("zookeeper.extendedTypesEnabled", "true")
             .with_system_property("znode.container.checkIntervalMs", "100000000");
         let server = ServerProcess::start(kind, &settings);
@@ -130,7 +130,7 @@ pub(crate) fn compare_with_model(kind: ServerKind) {
         };
         clients.run_workload();
         _ = server.stop();
-        let log = read_txn_log(&folder.path().join("version-2"));
+        let log = read_txn_log(&directory.path().join("version-2"));
         if let Err(violation) = clients.judged.check_against_log(log) {
             panic!("{kind:?}, seed {seed}: {violation:#?}");
         }

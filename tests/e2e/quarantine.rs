@@ -70,7 +70,7 @@ fn an_operator_gets_back_the_writes_that_a_majority_has_lost() {
 /// Members 1 and 2 start from copies of their disks without `/app`, and reach a higher zxid. Then
 /// member 3 returns and stops. Without its cluster id, as with Apache's data, it follows them.
 pub(crate) fn lose_write_of_member_3(ensemble: &mut Ensemble) {
-    let old_disks = [1, 2].map(|sid| (sid, ensemble.folder().join(format!("old-{sid}"))));
+    let old_disks = [1, 2].map(|sid| (sid, ensemble.directory().join(format!("old-{sid}"))));
     for (sid, old) in &old_disks {
         create_persistent(
             &mut connect(ensemble.address(*sid)),
@@ -167,7 +167,7 @@ fn cut_log_and_write(ensemble: &mut Ensemble, sid: u8) {
     assert!(
         ensemble
             .output(sid)
-            .contains("another program cut or overwrote")
+            .contains("another process cut or overwrote")
     );
 }
 

@@ -120,7 +120,7 @@ fn members_are_found_by_name_after_their_address_has_changed() {
 /// Members that are configured with an IPv6 address, a name and an IPv4 address.
 #[test]
 fn members_are_found_by_names_and_addresses_of_either_family() {
-    let folder = tempdir().unwrap();
+    let directory = tempdir().unwrap();
     let hosts = ["[::1]", "localhost", "127.0.0.1"];
     let lines: Vec<_> = hosts
         .iter()
@@ -135,7 +135,7 @@ fn members_are_found_by_names_and_addresses_of_either_family() {
         .iter()
         .zip(1..)
         .map(|(&client, sid)| {
-            let data_dir = folder.path().join(format!("server{sid}"));
+            let data_dir = directory.path().join(format!("server{sid}"));
             std::fs::create_dir(&data_dir).unwrap();
             std::fs::write(data_dir.join("myid"), format!("{sid}\n")).unwrap();
             let mut settings = ServerSettings::new(&data_dir)

@@ -97,8 +97,8 @@ pub(crate) fn voters(config: &EnsembleConfig) -> Vec<i64> {
 /// The membership in force according to a member's files, and whether the files also contain a
 /// proposed one.
 fn membership_on_disk(ensemble: &Ensemble, sid: u8) -> (EnsembleConfig, bool) {
-    let folder = ensemble.data_dir(sid);
-    let text = fs::read_to_string(folder.join("zoo.cfg")).unwrap();
+    let directory = ensemble.data_dir(sid);
+    let text = fs::read_to_string(directory.join("zoo.cfg")).unwrap();
     assert!(!text.contains("server."), "{text}");
     let pointer = text
         .lines()
@@ -107,7 +107,7 @@ fn membership_on_disk(ensemble: &Ensemble, sid: u8) -> (EnsembleConfig, bool) {
     let version = path.extension().unwrap().to_str().unwrap();
     let version = i64::from_str_radix(version, 16).unwrap();
     let config: EnsembleConfig = fs::read_to_string(path).unwrap().parse().unwrap();
-    let is_proposed = folder.join("zoo.cfg.dynamic.next").exists();
+    let is_proposed = directory.join("zoo.cfg.dynamic.next").exists();
     (config.with_version(Zxid(version)), is_proposed)
 }
 

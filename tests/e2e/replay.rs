@@ -21,7 +21,9 @@ use zk_proto::{
     Perms, Reader, Record, Request, SessionId, Xid,
 };
 use zk_testkit::raw::{delete, digest_auth, set_acl};
-use zk_tests::{RawClient, ServerKind, ServerMessage, ServerProcess, SessionNames, golden_folder};
+use zk_tests::{
+    RawClient, ServerKind, ServerMessage, ServerProcess, SessionNames, golden_directory,
+};
 
 use crate::common::{golden_settings, unhex};
 
@@ -214,7 +216,7 @@ fn our_server_answers_as_the_recordings() {
 
 /// Replays everything in `replay.txt`.
 pub(crate) fn replay(server_kind: ServerKind, differences: &[KnownDifference]) {
-    let script = fs::read_to_string(golden_folder().join("replay.txt")).unwrap();
+    let script = fs::read_to_string(golden_directory().join("replay.txt")).unwrap();
     let lines: Vec<_> = script
         .lines()
         .filter(|line| !line.starts_with('#'))
@@ -222,8 +224,8 @@ pub(crate) fn replay(server_kind: ServerKind, differences: &[KnownDifference]) {
     let mut played = 0;
     let mut mismatches = Vec::new();
     for part in lines.split(|line| line.is_empty()) {
-        let folder = tempfile::tempdir().unwrap();
-        let mut settings = golden_settings(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let mut settings = golden_settings(directory.path());
         settings
             .lines
             .retain(|line| !line.starts_with("extendedTypesEnabled"));
@@ -306,7 +308,7 @@ impl<'a> Replayer<'a> {
     }
 
     fn replay_recording(&mut self, recording: &str, mut meanwhile: VecDeque<(usize, &str)>) {
-        let file = golden_folder().join(format!("client-port/{recording}.txt"));
+        let file = golden_directory().join(format!("client-port/{recording}.txt"));
         let text = fs::read_to_string(file).unwrap();
         let kinds = self.differences_of(recording, "");
         let whole = kinds.iter().find_map(|kind| match kind {

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use zk_testkit::raw::get_data;
 use zk_tests::ServerKind::Ours;
-use zk_tests::{Ensemble, EnsembleSettings, GuidePage, program_path, reserve_address, wait_until};
+use zk_tests::{Ensemble, EnsembleSettings, GuidePage, binary_path, reserve_address, wait_until};
 
 use crate::common::{
     WAIT_MAX, connect, create_persistent, run_program, spawn_piped, wait_for_value,
@@ -189,13 +189,13 @@ fn a_narrower_address_closes_only_the_connections_to_other_addresses() {
 
 #[test]
 fn the_command_that_dev_tls_prints_works() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut dev = Command::new(program_path("zk-server"));
+    let directory = tempfile::tempdir().unwrap();
+    let mut dev = Command::new(binary_path("zk-server"));
     dev.args(["dev", "--tls", "--port", "0", "--data"])
-        .arg(folder.path());
+        .arg(directory.path());
     let (mut server, mut lines) = spawn_piped(&mut dev);
     let line = lines.find_map(|line| Some(line.ok()?.strip_prefix("  zk ")?.to_owned()));
-    let zk = Command::new(program_path("zk"))
+    let zk = Command::new(binary_path("zk"))
         .args(line.unwrap_or_default().split(' '))
         .output();
     let console = lines.find_map(|line| Some(line.ok()?.strip_prefix("Web console: ")?.to_owned()));
@@ -209,10 +209,10 @@ fn the_command_that_dev_tls_prints_works() {
 
 #[test]
 fn a_protection_in_any_variable_of_java_is_not_ignored() {
-    let folder = tempfile::tempdir().unwrap();
-    let config = folder.path().join("zoo.cfg");
+    let directory = tempfile::tempdir().unwrap();
+    let config = directory.path().join("zoo.cfg");
     fs::write(&config, "dataDir=/data\nclientPort=2181\n").unwrap();
-    let mut check = Command::new(program_path("zk-server"));
+    let mut check = Command::new(binary_path("zk-server"));
     run_program(check.arg("check").arg(config), "");
     for variable in zk_server::config::JVM_VARIABLES {
         check.env(variable, "-Dzookeeper.sessionRequireClientSASLAuth=true");

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes the seed corpus of every fuzz target from the golden data.
 
-usage: tests/fuzz/make_corpus.py [FOLDER]    (writes FOLDER/TARGET/; fuzz/corpus/TARGET/ without FOLDER)
+usage: tests/fuzz/make_corpus.py [DIRECTORY]    (writes DIRECTORY/TARGET/; fuzz/corpus/TARGET/ without DIRECTORY)
 """
 import base64
 import hashlib
@@ -19,9 +19,9 @@ SNAP = 13
 
 
 def seed(target: str, content: bytes) -> None:
-    folder = OUT / target
-    folder.mkdir(parents=True, exist_ok=True)
-    (folder / hashlib.sha1(content).hexdigest()).write_bytes(content)
+    directory = OUT / target
+    directory.mkdir(parents=True, exist_ok=True)
+    (directory / hashlib.sha1(content).hexdigest()).write_bytes(content)
 
 
 def frames() -> None:
@@ -72,13 +72,13 @@ KINDS = {"flushed": 4, "intent": 5, "acceptedEpoch": 7, "currentEpoch": 8}
 
 def directories() -> None:
     """Complete data directories, in the format of src/directory.rs."""
-    for folder in sorted(GOLDEN.glob("data/**/version-2")):
+    for directory in sorted(GOLDEN.glob("data/**/version-2")):
         for sealed in (0, 0x80):
-            parts = [directory_file(file, sealed) for file in sorted(folder.iterdir())]
+            parts = [directory_file(file, sealed) for file in sorted(directory.iterdir())]
             directory = b"".join(parts)
             if len(directory) < 65536:
                 seed("recovery", directory)
-        texts = [folder / name for name in ("acceptedEpoch", "currentEpoch")]
+        texts = [directory / name for name in ("acceptedEpoch", "currentEpoch")]
         if all(text.exists() for text in texts):
             accepted, current = (text.read_bytes() for text in texts)
             for present in range(16):

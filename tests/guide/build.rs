@@ -18,7 +18,7 @@ use std::path::Path;
 use std::{env, fs};
 
 const ROOT: &str = "../..";
-const GUIDE_FOLDER: &str = "docs/applications";
+const GUIDE_DIRECTORY: &str = "docs/applications";
 const READMES: [&str; 4] = [
     "README.md",
     "crates/zk-testkit/README.md",
@@ -32,11 +32,11 @@ const EXAMPLE_SERVERS: [&str; 2] = [
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed={ROOT}/{GUIDE_FOLDER}");
+    println!("cargo::rerun-if-changed={ROOT}/{GUIDE_DIRECTORY}");
     let mut pages = READMES.map(String::from).to_vec();
-    for entry in fs::read_dir(Path::new(ROOT).join(GUIDE_FOLDER))? {
+    for entry in fs::read_dir(Path::new(ROOT).join(GUIDE_DIRECTORY))? {
         let file_name = entry?.file_name();
-        pages.push(format!("{GUIDE_FOLDER}/{}", file_name.display()));
+        pages.push(format!("{GUIDE_DIRECTORY}/{}", file_name.display()));
     }
     pages.retain(|page| page.ends_with(".md"));
     pages.sort();

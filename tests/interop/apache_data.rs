@@ -14,7 +14,7 @@ use zk_proto::{Acl, CreateMode, ErrorCode, Id, MultiOp, Perms, Request, Response
 use zk_testkit::raw::{delete, get_data, set_acl, set_data};
 use zk_tests::{
     GoldenAcl, GoldenNode, GoldenStat, RawClient, ServerKind, ServerMessage, ServerProcess,
-    become_super_user, create, create_op, golden_folder, golden_nodes, remove_epoch_files,
+    become_super_user, create, create_op, golden_directory, golden_nodes, remove_epoch_files,
     wait_until,
 };
 
@@ -27,7 +27,8 @@ fn copy_golden_data(name: &str) -> TempDir {
     let copy = tempfile::tempdir().unwrap();
     let to = copy.path().join("version-2");
     fs::create_dir(&to).unwrap();
-    for file in fs::read_dir(golden_folder().join("data").join(name).join("version-2")).unwrap() {
+    for file in fs::read_dir(golden_directory().join("data").join(name).join("version-2")).unwrap()
+    {
         let file = file.unwrap();
         fs::copy(file.path(), to.join(file.file_name())).unwrap();
     }
@@ -215,8 +216,8 @@ fn fill_tree(client: &mut RawClient) {
 
 #[test]
 fn a_directory_goes_from_ours_to_apache_and_back() {
-    let folder = tempfile::tempdir().unwrap();
-    let settings = golden_settings(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let settings = golden_settings(directory.path());
 
     let server = ServerProcess::start(ServerKind::Ours, &settings);
     let mut client = super_client(&server);
@@ -283,9 +284,9 @@ fn create_zxid_gap(server: &ServerProcess) {
 #[test]
 fn ours_handles_the_gaps_that_apache_leaves_in_its_logs() {
     for digest in [true, false] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let settings =
-            golden_settings(folder.path()).with_config_line(&format!("digest.enabled={digest}"));
+            golden_settings(directory.path()).with_config_line(&format!("digest.enabled={digest}"));
         let server = ServerProcess::start(ServerKind::Apache, &settings);
         let mut client = super_client(&server);
         fill_tree(&mut client);
@@ -302,7 +303,7 @@ fn ours_handles_the_gaps_that_apache_leaves_in_its_logs() {
             let server = ServerProcess::start(ServerKind::Ours, &accepting);
             let served = read_all_znodes(&mut super_client(&server));
             assert_same_znodes(&served, &written);
-            wait_for_snapshot_after(folder.path(), 0);
+            wait_for_snapshot_after(directory.path(), 0);
             server.kill();
         }
         let server = ServerProcess::start(ServerKind::Ours, &settings);

@@ -23,8 +23,8 @@ const WRITE_COUNT: usize = 900;
 
 #[test]
 fn apaches_tools_read_our_logs_and_snapshots() {
-    let folder = tempfile::tempdir().unwrap();
-    let settings = ServerSettings::new(folder.path())
+    let directory = tempfile::tempdir().unwrap();
+    let settings = ServerSettings::new(directory.path())
         .set("snapCount", "100")
         .set("autopurge.purgeInterval", "0");
     let server = ServerProcess::start(ServerKind::Ours, &settings);
@@ -39,7 +39,7 @@ fn apaches_tools_read_our_logs_and_snapshots() {
         let mut command = java_command(APACHE_CLASS_PATH);
         run_program(command.args([tool, "-d"]).arg(file), "").0
     };
-    let logs = data_files(folder.path(), "log.");
+    let logs = data_files(directory.path(), "log.");
     assert!(logs.len() > 5, "{logs:?}");
     let mut zxids = Vec::new();
     for (_, log) in &logs {
@@ -55,7 +55,7 @@ fn apaches_tools_read_our_logs_and_snapshots() {
     }
     assert_eq!(zxids, (1..=last.0).collect::<Vec<_>>());
 
-    let snapshots = data_files(folder.path(), "snapshot.");
+    let snapshots = data_files(directory.path(), "snapshot.");
     assert!(snapshots.len() > 5, "{snapshots:?}");
     for (zxid, snapshot) in &snapshots {
         let printed = printed_by("org.apache.zookeeper.server.SnapshotFormatter", snapshot);
@@ -70,8 +70,8 @@ fn apaches_tools_read_our_logs_and_snapshots() {
 
 #[test]
 fn apaches_server_computes_the_digests_of_our_logs() {
-    let folder = tempfile::tempdir().unwrap();
-    let settings = ServerSettings::new(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let settings = ServerSettings::new(directory.path());
     let server = ServerProcess::start(ServerKind::Ours, &settings);
     let mut writer = RecordingWriter::new(&server);
     for number in 0..300 {
@@ -83,7 +83,7 @@ fn apaches_server_computes_the_digests_of_our_logs() {
     let seen = counts(stats(&server));
     // Without newer snapshots, the server replays every transaction and compares its digest.
     server.kill();
-    for (zxid, snapshot) in data_files(folder.path(), "snapshot.") {
+    for (zxid, snapshot) in data_files(directory.path(), "snapshot.") {
         if zxid != Zxid(0) {
             fs::remove_file(snapshot).unwrap();
         }

@@ -18,7 +18,7 @@ use zk_storage::{SnapshotSource, SnapshotTrailer, encode_snapshot_file};
 use zk_testkit::raw::{get_data, set_data};
 use zk_tests::{
     Ensemble, EnsembleSettings, RawClient, ServerKind, ServerProcess, become_super_user,
-    program_path,
+    binary_path,
 };
 
 use crate::common::{connect, golden_settings, run_program};
@@ -87,7 +87,7 @@ fn back_up_under_writes(
         stat.mzxid
     };
     let acknowledged = write();
-    let mut command = Command::new(program_path("zk"));
+    let mut command = Command::new(binary_path("zk"));
     command.args([
         "--auth",
         "digest:super:golden",
@@ -120,7 +120,7 @@ fn start_restored(settings: &EnsembleSettings, backup: &Path) -> Ensemble {
     let (mut ensemble, mut ticket) = (Ensemble::new(settings), None);
     for sid in RUNNING_SIDS {
         let (config, data_dir) = (
-            ensemble.folder().join("restore.cfg"),
+            ensemble.directory().join("restore.cfg"),
             ensemble.data_dir(sid),
         );
         fs::write(
@@ -128,7 +128,7 @@ fn start_restored(settings: &EnsembleSettings, backup: &Path) -> Ensemble {
             format!("dataDir={}\nclientPort=1", data_dir.display()),
         )
         .unwrap();
-        let mut command = Command::new(program_path("zk"));
+        let mut command = Command::new(binary_path("zk"));
         command
             .arg("restore")
             .arg(backup)

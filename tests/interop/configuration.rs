@@ -41,8 +41,8 @@ const INVALID_LINES: [&str; 27] = [
 fn a_configuration_that_apaches_server_refuses_is_refused_with_the_same_exit_code() {
     for kind in [ServerKind::Ours, ServerKind::Apache] {
         for wrong in INVALID_LINES {
-            let folder = tempfile::tempdir().expect("there is room for a folder");
-            let settings = ServerSettings::new(folder.path()).with_config_line(wrong);
+            let directory = tempfile::tempdir().expect("there is room for a directory");
+            let settings = ServerSettings::new(directory.path()).with_config_line(wrong);
             let (code, words) = ServerProcess::run_until_exit(kind, &settings);
             assert_eq!(
                 code,

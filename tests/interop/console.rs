@@ -32,7 +32,7 @@ async fn start_ensemble(dir: &Path, whitelist: &str) -> Vec<RunningServer> {
     servers
 }
 
-/// `CONSOLE_SCREENSHOTS` names a folder for screenshots.
+/// `CONSOLE_SCREENSHOTS` names a directory for screenshots.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_browser_shows_every_view_and_follows_the_leader() {
     let dir = tempfile::tempdir().unwrap();

@@ -10,7 +10,7 @@ use zk_client::Client;
 use zk_recipes::Mutex;
 use zk_tests::{
     APACHE_CLASS_PATH, Ensemble, EnsembleSettings, GuidePage, ServerKind, ServerProcess,
-    ServerSettings, compile_java, java_command, other_jars_folder, script_path,
+    ServerSettings, compile_java, java_command, other_jars_directory, script_path,
 };
 
 use super::protection::{Deployment, Protection};
@@ -28,8 +28,8 @@ fn curator_tours_either_server() {
         (ServerKind::Ours, Protection::None),
         (ServerKind::Ours, Protection::TlsAndSasl),
     ] {
-        let folder = tempfile::tempdir().unwrap();
-        let deployment = Deployment::new(folder.path(), protection).without_pings();
+        let directory = tempfile::tempdir().unwrap();
+        let deployment = Deployment::new(directory.path(), protection).without_pings();
         let server = ServerProcess::start(kind, &deployment.settings);
         let mut tour = curator.command(deployment.address(&server), &["tour"]);
         tour.env("JDK_JAVA_OPTIONS", &deployment.java_flags);
@@ -46,11 +46,11 @@ fn curator_tours_the_ensemble_of_the_guide_with_its_settings_for_java() {
     GuidePage::read("docs/operators/tls-and-sasl.md").follow("Connect from Java", &mut ensemble);
     let classes = curator.classes.path().display();
     let logger = "/usr/share/java/slf4j-api.jar:/usr/share/java/slf4j-simple.jar";
-    let jars = other_jars_folder().map_or(APACHE_CLASS_PATH.into(), |dir| format!("{dir}/*"));
+    let jars = other_jars_directory().map_or(APACHE_CLASS_PATH.into(), |dir| format!("{dir}/*"));
     let server = format!("{}:2281", ensemble.address(1).ip());
     let mut tour = java_command(&format!("{classes}:{logger}:{jars}"));
     tour.args(["@java.options", "CuratorTour", &server, "tour"]);
-    let (printed, log) = run_program(tour.current_dir(ensemble.folder()), "");
+    let (printed, log) = run_program(tour.current_dir(ensemble.directory()), "");
     assert_eq!(printed, TOUR_OUTPUT, "{log}");
     assert!(log.contains("New config event received"), "{log}");
     assert!(!log.contains(" ERROR "), "{log}");
@@ -59,8 +59,8 @@ fn curator_tours_the_ensemble_of_the_guide_with_its_settings_for_java() {
 #[test]
 fn curators_mutex_and_ours_exclude_each_other() {
     let curator = CuratorProgram::compile("CuratorTour");
-    let folder = tempfile::tempdir().unwrap();
-    let server = ServerProcess::start(ServerKind::Ours, &ServerSettings::new(folder.path()));
+    let directory = tempfile::tempdir().unwrap();
+    let server = ServerProcess::start(ServerKind::Ours, &ServerSettings::new(directory.path()));
     let address = server.address();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let client = runtime.block_on(async {

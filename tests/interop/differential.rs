@@ -30,14 +30,14 @@ const ALICE_DIGEST: &str = "alice:aYXlLOpEooaV1cRAvUL1fp9Qt7E=";
 
 #[test]
 fn random_requests_are_answered_alike() {
-    let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let start = |server_kind, folder: &tempfile::TempDir| {
-        let settings = ServerSettings::new(folder.path())
+    let directories = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+    let start = |server_kind, directory: &tempfile::TempDir| {
+        let settings = ServerSettings::new(directory.path())
             .with_system_property("znode.container.checkIntervalMs", "100000000");
         ServerProcess::start(server_kind, &settings)
     };
-    let ours = start(ServerKind::Ours, &folders[0]);
-    let apache = start(ServerKind::Apache, &folders[1]);
+    let ours = start(ServerKind::Ours, &directories[0]);
+    let apache = start(ServerKind::Apache, &directories[1]);
     for seed in SEEDS {
         let batches = generate_batches(seed);
         let requests: usize = batches.iter().map(|batch| batch.requests.len()).sum();

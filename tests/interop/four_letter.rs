@@ -24,17 +24,17 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 struct ServerUnderTest {
     server: ServerProcess,
     clients: Vec<RawClient>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl ServerUnderTest {
     fn start(server_kind: ServerKind, set_up: impl Fn(ServerSettings) -> ServerSettings) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let settings = set_up(ServerSettings::new(folder.path()));
+        let directory = tempfile::tempdir().unwrap();
+        let settings = set_up(ServerSettings::new(directory.path()));
         Self {
             server: ServerProcess::start(server_kind, &settings),
             clients: Vec::new(),
-            _folder: folder,
+            _directory: directory,
         }
     }
 

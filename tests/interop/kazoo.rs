@@ -31,8 +31,8 @@ async fn kazoo_tours_our_server_with_tls_and_sasl() {
 }
 
 async fn run_kazoo_script(kind: ServerKind, protection: Protection) {
-    let folder = tempfile::tempdir().unwrap();
-    let deployment = Deployment::new(folder.path(), protection);
+    let directory = tempfile::tempdir().unwrap();
+    let deployment = Deployment::new(directory.path(), protection);
     // Sessions may be as short as a second, so that an abandoned session ends soon.
     let settings = deployment
         .settings
@@ -48,7 +48,7 @@ async fn run_kazoo_script(kind: ServerKind, protection: Protection) {
         ServerKind::Ours => None,
     };
     let hosts = proxy.as_ref().map_or(target, FaultProxy::address);
-    let errors = folder.path().join("kazoo.err");
+    let errors = directory.path().join("kazoo.err");
     let mut command = python_command("kazoo_tour.py", &hosts.to_string());
     command.env("KAZOO_OPTIONS", deployment.kazoo_options.to_string());
     command.env("PYTHONIOENCODING", "utf-8");
@@ -75,8 +75,8 @@ async fn run_kazoo_script(kind: ServerKind, protection: Protection) {
 
 #[test]
 fn the_script_of_the_readme_works_as_printed() {
-    let folder = tempfile::tempdir().unwrap();
-    let server = ServerProcess::start(ServerKind::Ours, &ServerSettings::new(folder.path()));
+    let directory = tempfile::tempdir().unwrap();
+    let server = ServerProcess::start(ServerKind::Ours, &ServerSettings::new(directory.path()));
     let readme = include_str!("../../README.md");
     let (_, script) = readme.split_once("```python\n").unwrap();
     let (script, _) = script.split_once("```").unwrap();

@@ -21,14 +21,14 @@ pub(super) fn golden(name: &str) -> String {
     format!("{}/golden/tls/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
-pub(super) fn write_file(folder: &Path, name: &str, text: &str) -> String {
-    fs::write(folder.join(name), text).unwrap();
-    folder.join(name).to_str().unwrap().to_owned()
+pub(super) fn write_file(directory: &Path, name: &str, text: &str) -> String {
+    fs::write(directory.join(name), text).unwrap();
+    directory.join(name).to_str().unwrap().to_owned()
 }
 
-pub(super) fn sasl_settings(folder: &Path, jaas: &str) -> ServerSettings {
-    let settings = ServerSettings::new(folder).set("authProvider.1", SASL_PROVIDER);
-    settings.with_system_property(JAAS_KEY, &write_file(folder, "server.jaas", jaas))
+pub(super) fn sasl_settings(directory: &Path, jaas: &str) -> ServerSettings {
+    let settings = ServerSettings::new(directory).set("authProvider.1", SASL_PROVIDER);
+    settings.with_system_property(JAAS_KEY, &write_file(directory, "server.jaas", jaas))
 }
 
 pub(super) fn with_secure_port(settings: ServerSettings, secure: SocketAddr) -> ServerSettings {
@@ -69,10 +69,10 @@ pub(super) struct Deployment {
 }
 
 impl Deployment {
-    pub(super) fn new(folder: &Path, protection: Protection) -> Self {
+    pub(super) fn new(directory: &Path, protection: Protection) -> Self {
         if protection == Protection::None {
             return Self {
-                settings: ServerSettings::new(folder),
+                settings: ServerSettings::new(directory),
                 java_flags: String::new(),
                 kazoo_options: json!({}),
                 secure_address: None,
@@ -83,8 +83,8 @@ impl Deployment {
              Client {{ {DIGEST_MODULE} username=bob password=secret; }};"
         );
         let address = reserve_address();
-        let settings = sasl_settings(folder, &jaas).set("sessionRequireClientSASLAuth", "true");
-        let jaas_file = write_file(folder, "client.jaas", &jaas);
+        let settings = sasl_settings(directory, &jaas).set("sessionRequireClientSASLAuth", "true");
+        let jaas_file = write_file(directory, "client.jaas", &jaas);
         let login = json!({ "mechanism": "DIGEST-MD5", "username": "bob", "password": "secret" });
         let ca = golden("ca.pem");
         Self {

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use zk_proto::quorum::EnsembleConfig;
 use zk_tests::ServerKind::{self, Apache, Ours};
-use zk_tests::{Ensemble, EnsembleSettings, PeerType, check_members, program_path};
+use zk_tests::{Ensemble, EnsembleSettings, PeerType, binary_path, check_members};
 
 use crate::common::{WAIT_MAX, python_command, run_program};
 use crate::e2e::changing_servers::change_servers_of_apache;
@@ -33,7 +33,7 @@ fn kazoo_zk_and_zkcli_change_the_membership_through_any_member() {
     wait_for_membership(&mut ensemble, &all, &config);
 
     let observing = ensemble.reconfig_line(4, PeerType::Observer);
-    let mut zk = Command::new(program_path("zk"));
+    let mut zk = Command::new(binary_path("zk"));
     let server = ensemble.address(3).to_string();
     zk.args(["--server", &server, "--auth", SUPER_USER]);
     let version = format!("{:x}", config.version().0);

@@ -9,7 +9,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 use zk_tests::ServerKind::{self, Apache, Ours};
 use zk_tests::{
-    APACHE_CLASS_PATH, Kdc, ServerProcess, ServerSettings, java_command, program_path,
+    APACHE_CLASS_PATH, Kdc, ServerProcess, ServerSettings, binary_path, java_command,
     python_interpreter, reserve_address, script_path,
 };
 
@@ -19,7 +19,7 @@ use super::protection::{
 use crate::common::{python_command, run_program};
 
 fn zk_command(server: &str, flags: &str) -> Command {
-    let mut zk = Command::new(program_path("zk"));
+    let mut zk = Command::new(binary_path("zk"));
     zk.env("CLIENT_JVMFLAGS", flags)
         .args(["--server", server, "whoami"]);
     zk
@@ -70,8 +70,8 @@ fn clients_use_tls_with_apaches_server() {
 }
 
 fn use_tls(kind: ServerKind) {
-    let (folder, secure) = (tempfile::tempdir().unwrap(), reserve_address());
-    let settings = with_secure_port(ServerSettings::new(folder.path()), secure);
+    let (directory, secure) = (tempfile::tempdir().unwrap(), reserve_address());
+    let settings = with_secure_port(ServerSettings::new(directory.path()), secure);
     let _server = ServerProcess::start(kind, &settings);
     let flags = java_tls_flags();
     let options = json!({ "use_ssl": true, "ca": golden("ca.pem") });
@@ -97,15 +97,15 @@ fn use_tls(kind: ServerKind) {
 #[test]
 fn clients_use_digest_md5_with_both_servers() {
     for kind in [Ours, Apache] {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let jaas = format!("Server {{ {DIGEST_MODULE} user_bob=\"pa55 word\"; }};");
-        let settings = sasl_settings(folder.path(), &jaas);
+        let settings = sasl_settings(directory.path(), &jaas);
         let server = ServerProcess::start(kind, &settings);
         let flags = |password| {
             let jaas = format!("Client {{ {DIGEST_MODULE} username=bob password={password:?}; }};");
             format!(
                 "-D{JAAS_KEY}={}",
-                write_file(folder.path(), "client.jaas", &jaas)
+                write_file(directory.path(), "client.jaas", &jaas)
             )
         };
         let address = server.address().to_string();
@@ -135,7 +135,7 @@ fn clients_use_kerberos_with_apaches_server() {
 }
 
 fn use_kerberos(kind: ServerKind) {
-    let (folder, kdc) = (tempfile::tempdir().unwrap(), Kdc::start());
+    let (directory, kdc) = (tempfile::tempdir().unwrap(), Kdc::start());
     for (principal, keytab) in [
         ("zookeeper/localhost", "server"),
         ("hdfs/localhost", "server"),
@@ -146,7 +146,7 @@ fn use_kerberos(kind: ServerKind) {
     let krb5_conf = kdc.path("krb5.conf").display().to_string();
     let rules = r"RULE:[2:$1@$0](hbase@\QZK.TEST\E$)s/(.*)@.*/$1_user/DEFAULT";
     let settings = sasl_settings(
-        folder.path(),
+        directory.path(),
         &kdc.jaas_section("Server", "zookeeper/localhost", "server"),
     )
     .with_system_property("java.security.krb5.conf", &krb5_conf)
@@ -158,7 +158,7 @@ fn use_kerberos(kind: ServerKind) {
         "sasl: hbase_user@ZK.TEST",
     );
     let jaas = write_file(
-        folder.path(),
+        directory.path(),
         "client.jaas",
         &kdc.jaas_section("Client", "hbase/h1", "client"),
     );
@@ -171,7 +171,7 @@ fn use_kerberos(kind: ServerKind) {
         kdc.path("client").to_str().unwrap(),
         "hbase/h1",
     ]);
-    let mut zk = kdc.command(program_path("zk"));
+    let mut zk = kdc.command(binary_path("zk"));
     zk.args(["--kerberos", "--server", &address, "whoami"]);
     let login = json!({ "sasl_options": { "mechanism": "GSSAPI", "principal": "hbase/h1" } });
     let mut kazoo = kdc.command(python_interpreter());

@@ -18,11 +18,11 @@ const DIGEST_JAAS: &str = r#"
 /// Gives each member a self-signed certificate of `keytool`, as Apache's guide does. Connections
 /// within this machine come from 127.0.0.1, which Apache's server expects among the names.
 fn require_tls(ensemble: &mut Ensemble) {
-    let trust_store = ensemble.folder().join("trust.pem");
+    let trust_store = ensemble.directory().join("trust.pem");
     let mut certificates = String::new();
     for sid in ensemble.sids() {
         let (store, ip) = (
-            ensemble.folder().join(format!("{sid}.jks")),
+            ensemble.directory().join(format!("{sid}.jks")),
             ensemble.address(sid).ip(),
         );
         let keytool = |arguments: &str| {
@@ -51,7 +51,7 @@ fn require_tls(ensemble: &mut Ensemble) {
 }
 
 fn require_sasl(ensemble: &mut Ensemble, sid: u8, jaas: &str) {
-    let file = ensemble.folder().join(format!("{sid}.jaas"));
+    let file = ensemble.directory().join(format!("{sid}.jaas"));
     fs::write(&file, jaas).unwrap();
     ensemble.configure(sid, |settings| {
         settings

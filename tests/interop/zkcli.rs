@@ -9,7 +9,7 @@ use std::process::Command;
 
 use serde_json::Value;
 use zk_tests::{
-    APACHE_CLASS_PATH, ServerKind, ServerProcess, compile_java, golden_folder, java_command,
+    APACHE_CLASS_PATH, ServerKind, ServerProcess, compile_java, golden_directory, java_command,
 };
 
 use super::protection::{Deployment, Protection};
@@ -43,7 +43,7 @@ fn the_java_client_answers_the_same_with_tls_and_sasl() {
 }
 
 fn compare_answers_of_java_client(protection: Protection) {
-    let source = golden_folder().join("make/InteropClient.java");
+    let source = golden_directory().join("make/InteropClient.java");
     let classes = compile_java(&source, APACHE_CLASS_PATH);
     let script = include_str!("../scripts/interop_client.txt");
     let asked: Vec<_> = script.lines().collect();
@@ -79,8 +79,8 @@ fn run_on_both_servers<T>(
     talk: impl Fn(SocketAddr, &str, &str) -> T,
 ) -> [T; 2] {
     [ServerKind::Ours, ServerKind::Apache].map(|kind| {
-        let folder = tempfile::tempdir().unwrap();
-        let deployment = Deployment::new(folder.path(), protection).without_pings();
+        let directory = tempfile::tempdir().unwrap();
+        let deployment = Deployment::new(directory.path(), protection).without_pings();
         let server = ServerProcess::start(kind, &deployment.settings);
         let address = deployment.address(&server);
         talk(

@@ -76,11 +76,11 @@ fn format_image_value() -> String {
     format!("image={image}")
 }
 
-/// Runs the commands of the guide in one folder and namespace.
+/// Runs the commands of the guide in one directory and namespace.
 struct GuideShell<'a> {
     namespace: &'a TestNamespace,
     page: GuidePage,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl<'a> GuideShell<'a> {
@@ -102,7 +102,7 @@ impl<'a> GuideShell<'a> {
         Self {
             namespace,
             page,
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
         }
     }
 
@@ -115,6 +115,6 @@ impl<'a> GuideShell<'a> {
         let mut bash = Command::new("bash");
         bash.args(["-euo", "pipefail", "-c", &script.concat().concat()]);
         bash.env("HELM_NAMESPACE", &self.namespace.name);
-        run_program(bash.current_dir(&self.folder), "");
+        run_program(bash.current_dir(&self.directory), "");
     }
 }

@@ -7,12 +7,12 @@ use crate::common::run_program;
 
 pub(super) const PARENT_CHART: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/parent-chart");
-const CHART_FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm");
+const CHART_DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/helm");
 const ACTION_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The chart that the tests install. `ZK_TESTS_CHART` names a packaged one.
 pub(super) fn chart_path() -> String {
-    std::env::var("ZK_TESTS_CHART").unwrap_or_else(|_| CHART_FOLDER.to_owned())
+    std::env::var("ZK_TESTS_CHART").unwrap_or_else(|_| CHART_DIRECTORY.to_owned())
 }
 
 /// Polls once a second, because each call of kubectl costs the cluster some work.

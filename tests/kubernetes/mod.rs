@@ -139,7 +139,7 @@ fn a_dependency_without_helm_scales_and_begins_no_second_history() {
 }
 
 fn create_secrets(namespace: &TestNamespace) {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut script = Command::new("bash");
     script.args([
         "-ec",
@@ -148,7 +148,7 @@ fn create_secrets(namespace: &TestNamespace) {
         &namespace.name,
         namespace.ensemble,
     ]);
-    run_program(script.current_dir(&folder), "");
+    run_program(script.current_dir(&directory), "");
 }
 
 fn check_action(client: &WritingClient<'_>, name: &str, action: impl FnOnce()) {

@@ -23,7 +23,7 @@ import org.apache.curator.retry.RetryOneTime;
  *
  * <p>{@code write}: fills them below /curator, joins a group, prints "ready", and stays until its input ends.
  *
- * <p>{@code read}: takes what another program has written below /ours, and prints it.
+ * <p>{@code read}: takes what another process has written below /ours, and prints it.
  */
 public final class CuratorState {
     private static final int WAIT_S = 30;

@@ -52,22 +52,22 @@ def run_statements(session):
 
 
 with tempfile.TemporaryDirectory() as name, socket.socket() as probe:
-    folder = pathlib.Path(name)
+    directory = pathlib.Path(name)
     probe.bind(("127.0.0.1", 0))
     port = probe.getsockname()[1]
     probe.close()
-    (folder / "zoo.cfg").write_text(
-        f"dataDir={folder}/data\nclientPort={port}\nclientPortAddress=127.0.0.1\n"
+    (directory / "zoo.cfg").write_text(
+        f"dataDir={directory}/data\nclientPort={port}\nclientPortAddress=127.0.0.1\n"
         "admin.enableServer=false\n4lw.commands.whitelist=mntr\nkeeper.featureFlags=true\n"
     )
-    (folder / "c.xml").write_text(
+    (directory / "c.xml").write_text(
         f"<clickhouse><zookeeper><node><host>127.0.0.1</host><port>{port}</port></node></zookeeper>"
         "<keeper_map_path_prefix>/maps</keeper_map_path_prefix></clickhouse>"
     )
-    server = subprocess.Popen([sys.argv[1], "start-foreground", folder / "zoo.cfg"])
+    server = subprocess.Popen([sys.argv[1], "start-foreground", directory / "zoo.cfg"])
     try:
         wait_for_server(port)
-        with Session(f"{folder}/clickhouse?config-file={folder}/c.xml") as session:
+        with Session(f"{directory}/clickhouse?config-file={directory}/c.xml") as session:
             run_statements(session)
         used = {name: count for name, count in read_counters(port).items() if count != "0"}
         print(used)

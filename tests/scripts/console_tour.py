@@ -1,11 +1,11 @@
 """Opens every view of the console in a browser, and follows a change of the leader.
 
-usage: console_tour.py ADDRESS all-words|default-words [FOLDER]
+usage: console_tour.py ADDRESS all-words|default-words [DIRECTORY]
 
 The second argument names the whitelist of the servers. With all words, the script prints who leads and
 waits for a line; by then another server has to lead.
 
-Every message in the browser's log is an error. FOLDER gets a screenshot of each view.
+Every message in the browser's log is an error. DIRECTORY gets a screenshot of each view.
 """
 
 import re
@@ -29,7 +29,7 @@ NAMED = {
 
 
 class Tour:
-    def __init__(self, address, folder):
+    def __init__(self, address, directory):
         options = webdriver.ChromeOptions()
         options.binary_location = "/usr/bin/chromium"
         for argument in ("--headless=new", "--no-sandbox", "--disable-gpu", "--hide-scrollbars"):
@@ -37,7 +37,7 @@ class Tour:
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         service = webdriver.ChromeService("/usr/bin/chromedriver")
         self.browser = webdriver.Chrome(options, service)
-        self.folder = folder
+        self.directory = directory
         self.browser.set_window_size(*SIZES["desktop"])
         self.browser.get(f"http://{address}/")
 
@@ -125,8 +125,8 @@ class Tour:
         for device, (width_max, _) in SIZES.items():
             for theme in ("light", "dark"):
                 self.emulate(device, theme)
-                if self.folder:
-                    self.browser.save_screenshot(str(self.folder / f"{name}-{device}-{theme}.png"))
+                if self.directory:
+                    self.browser.save_screenshot(str(self.directory / f"{name}-{device}-{theme}.png"))
                 width, is_dark = self.browser.execute_script(measure)
                 assert width <= width_max, f"{name} is {width} pixels wide on a {device}"
                 assert is_dark == (theme == "dark"), f"{name} ignores the {theme} theme"
@@ -344,8 +344,8 @@ def visit_with_default_words(tour):
     assert all("unknown" in text for text in texts), texts
 
 
-def main(address, whitelist, folder=None):
-    tour = Tour(address, folder and Path(folder))
+def main(address, whitelist, directory=None):
+    tour = Tour(address, directory and Path(directory))
     try:
         if whitelist == "all-words":
             visit_views(tour)

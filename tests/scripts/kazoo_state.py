@@ -1,6 +1,6 @@
 """Uses kazoo's queues, counters and parties on the server HOST:PORT.
 
-`write` fills queues and a counter below /kazoo. `read` takes what another program has written below /ours, and prints
+`write` fills queues and a counter below /kazoo. `read` takes what another process has written below /ours, and prints
 it.
 """
 

@@ -41,31 +41,31 @@ TLS_LINES = [
 
 
 class Member:
-    def __init__(self, folder, sid, security_lines):
+    def __init__(self, directory, sid, security_lines):
         self.sid = sid
         self.security_lines = security_lines
-        self.folder = folder / str(sid)
-        self.folder.mkdir()
-        (self.folder / "myid").write_text(str(sid))
-        (self.folder / "jaas.conf").write_text(JAAS)
+        self.directory = directory / str(sid)
+        self.directory.mkdir()
+        (self.directory / "myid").write_text(str(sid))
+        (self.directory / "jaas.conf").write_text(JAAS)
         self.client_port, self.quorum_port, self.election_port = (next(FREE_PORTS) for _ in range(3))
         self.process = None
 
     def configure(self, members):
         lines = ["tickTime=2000", "initLimit=30", "syncLimit=15", "maxClientCnxns=0", "preAllocSize=64"]
-        lines += [f"dataDir={self.folder}", f"clientPort={self.client_port}", "clientPortAddress=127.0.0.1"]
+        lines += [f"dataDir={self.directory}", f"clientPort={self.client_port}", "clientPortAddress=127.0.0.1"]
         lines += ["admin.enableServer=false", *self.security_lines]
         lines += [f"server.{member.sid}=127.0.0.1:{member.quorum_port}:{member.election_port}" for member in members]
-        (self.folder / "zoo.cfg").write_text("".join(line + "\n" for line in lines))
+        (self.directory / "zoo.cfg").write_text("".join(line + "\n" for line in lines))
 
     def add_lines(self, lines):
-        with open(self.folder / "zoo.cfg", "a") as config:
+        with open(self.directory / "zoo.cfg", "a") as config:
             config.writelines(line + "\n" for line in lines)
 
     def start(self, command):
-        variables = os.environ | {"JAVA_TOOL_OPTIONS": f"-Djava.security.auth.login.config={self.folder}/jaas.conf"}
-        with open(self.folder / "log", "a") as log:
-            self.process = subprocess.Popen([*command, self.folder / "zoo.cfg"], env=variables, stdout=log, stderr=log)
+        variables = os.environ | {"JAVA_TOOL_OPTIONS": f"-Djava.security.auth.login.config={self.directory}/jaas.conf"}
+        with open(self.directory / "log", "a") as log:
+            self.process = subprocess.Popen([*command, self.directory / "zoo.cfg"], env=variables, stdout=log, stderr=log)
 
     def stop(self):
         if self.process:
@@ -176,10 +176,10 @@ def main():
     assert jars, __doc__
     for jar in jars:
         with ExitStack() as stack:
-            folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+            directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
             # ZooKeeper 3.4 has no TLS.
             security_lines = SASL_LINES if "-3.4." in Path(jar).name else SASL_LINES + TLS_LINES
-            members = [Member(folder, sid, security_lines) for sid in (1, 2, 3)]
+            members = [Member(directory, sid, security_lines) for sid in (1, 2, 3)]
             for member in members:
                 stack.callback(member.stop)
             java = ["java", "-XX:TieredStopAtLevel=1", "-Dzookeeper.jmx.log4j.disable=true", "-cp", f"{jar}:{LIBRARIES}", MAIN_CLASS]
@@ -187,7 +187,7 @@ def main():
                 znodes = migrate(members, java, [server, "start-foreground"], stack)
             except Exception:
                 for member in members:
-                    print(f"== server {member.sid}", *(member.folder / "log").read_text().splitlines()[-25:], sep="\n")
+                    print(f"== server {member.sid}", *(member.directory / "log").read_text().splitlines()[-25:], sep="\n")
                 raise
             print(f"ok: {Path(jar).name}, {znodes} znodes")
 

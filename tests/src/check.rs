@@ -8,12 +8,12 @@ use std::{fs, io};
 
 use zk_proto::{Request, Zxid};
 
-use crate::ensemble::{Ensemble, copy_files, remove_epoch_files, version_folder};
+use crate::ensemble::{Ensemble, copy_files, remove_epoch_files, version_directory};
 use crate::java::java_command;
 use crate::load::WriteLedger;
 use crate::process::{ServerKind, ServerProcess, ServerSettings, reserve_address};
 use crate::tree::{SUPER_DIGEST, TreeDump, assert_same_tree, become_super_user, read_tree};
-use crate::{APACHE_CLASS_PATH, RawClient, program_path};
+use crate::{APACHE_CLASS_PATH, RawClient, binary_path};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -120,7 +120,7 @@ pub fn check_files(ensemble: &Ensemble, tree: &TreeDump, readers: &[ServerKind])
     for sid in ensemble.sids() {
         let data_dir = ensemble.data_dir(sid);
         check_files_with_tools(sid, ensemble.server_kind(sid), data_dir, classpath);
-        let copy = |kind| ensemble.folder().join(format!("copy-{sid}-{kind:?}"));
+        let copy = |kind| ensemble.directory().join(format!("copy-{sid}-{kind:?}"));
         let same = |kind, seen: &TreeDump, expected: &TreeDump| {
             let what = format!("the data of member {sid} seen by a server of {kind:?}");
             assert_same_tree(&what, seen, expected, &[CONFIG_PATH]);
@@ -170,7 +170,7 @@ fn check_files_with_tools(sid: u8, kind: ServerKind, data_dir: &Path, classpath:
         ("snapshot", SNAPSHOT_TOOL, &snapshots),
     ] {
         for file in files {
-            let mut read = Command::new(program_path("zk"));
+            let mut read = Command::new(binary_path("zk"));
             read.arg(tool).arg(file);
             if kind == ServerKind::Apache && has_torn_log_tail(&mut read) {
                 continue;
@@ -195,8 +195,8 @@ const TXN_LOG_TOOL: &str = "org.apache.zookeeper.server.persistence.TxnLogToolki
 const SNAPSHOT_TOOL: &str = "org.apache.zookeeper.server.SnapshotFormatter";
 
 fn list_data_files(data_dir: &Path, prefix: &str) -> Vec<PathBuf> {
-    let entries = fs::read_dir(version_folder(data_dir)).expect("the member has data");
-    let paths = entries.map(|entry| entry.expect("the folder can be listed").path());
+    let entries = fs::read_dir(version_directory(data_dir)).expect("the member has data");
+    let paths = entries.map(|entry| entry.expect("the directory can be listed").path());
     let named = |path: &PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str());
         name.is_some_and(|name| name.starts_with(prefix))
@@ -222,7 +222,7 @@ fn run_tool(command: &mut Command) -> String {
 
 /// The tree of a server on a copy of a member's data, or its output if it refuses to serve.
 fn read_tree_from_copy(data_dir: &Path, copy: &Path, kind: ServerKind) -> Result<TreeDump, String> {
-    copy_files(&version_folder(data_dir), &version_folder(copy));
+    copy_files(&version_directory(data_dir), &version_directory(copy));
     remove_epoch_files(copy);
     let mut settings = ServerSettings::new(copy);
     settings = settings.with_system_property(

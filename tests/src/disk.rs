@@ -8,7 +8,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::ServerProcess;
 
-/// The fault of every sync of a file or a folder.
+/// The fault of every sync of a file or a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SyncFault {
     /// The sync fails with EIO.

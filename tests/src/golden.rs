@@ -43,9 +43,9 @@ pub struct GoldenAcl {
     pub id: String,
 }
 
-/// The folder `tests/golden`.
+/// The directory `tests/golden`.
 #[must_use]
-pub fn golden_folder() -> PathBuf {
+pub fn golden_directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("golden")
 }
 
@@ -55,7 +55,7 @@ pub fn golden_folder() -> PathBuf {
 /// If there is no such directory.
 #[must_use]
 pub fn golden_nodes(name: &str) -> Vec<GoldenNode> {
-    let file = golden_folder().join("data").join(name).join("tree.json");
+    let file = golden_directory().join("data").join(name).join("tree.json");
     let text = fs::read_to_string(&file).unwrap_or_else(|error| panic!("{file:?}: {error}"));
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{file:?}: {error}"))
 }

@@ -22,13 +22,13 @@ pub fn java_command(class_path: &str) -> Command {
     command
 }
 
-/// Compiles a Java source file. Returns the folder that contains its classes.
+/// Compiles a Java source file. Returns the directory that contains its classes.
 ///
 /// # Panics
 /// If the source does not compile.
 #[must_use]
 pub fn compile_java(source: &Path, class_path: &str) -> TempDir {
-    let classes = tempfile::tempdir().expect("a temporary folder");
+    let classes = tempfile::tempdir().expect("a temporary directory");
     let mut javac = Command::new("javac");
     javac.args(["-cp", class_path, "-d"]).arg(classes.path());
     let output = javac.arg(source).output().expect("javac starts");

@@ -14,7 +14,7 @@ use crate::{reserve_address, wait_until};
 #[derive(Debug)]
 pub struct Kdc {
     process: Option<Child>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Kdc {
@@ -24,8 +24,8 @@ impl Kdc {
     /// If MIT's programs are missing.
     #[must_use]
     pub fn start() -> Self {
-        let (folder, address) = (TempDir::new().expect("a folder"), reserve_address());
-        let path = folder.path().display();
+        let (directory, address) = (TempDir::new().expect("a directory"), reserve_address());
+        let path = directory.path().display();
         let client = format!(
             "[libdefaults]\ndefault_realm=ZK.TEST\ndns_lookup_kdc=false\nrdns=false\n\
              dns_canonicalize_hostname=false\nqualify_shortname=\"\"\nudp_preference_limit=1\n\
@@ -37,10 +37,10 @@ impl Kdc {
         );
         let mut kdc = Self {
             process: None,
-            folder,
+            directory,
         };
         for (name, text) in [("krb5.conf", client), ("kdc.conf", server)] {
-            fs::write(kdc.path(name), text).expect("the folder is ours");
+            fs::write(kdc.path(name), text).expect("the directory is ours");
         }
         kdc.run(&["kdb5_util", "-r", "ZK.TEST", "create", "-s", "-P", "master"]);
         let process = kdc.command("krb5kdc").args(["-n", "-r", "ZK.TEST"]).spawn();
@@ -50,13 +50,13 @@ impl Kdc {
         kdc
     }
 
-    /// A file in the folder of the KDC, such as `krb5.conf`.
+    /// A file in the directory of the KDC, such as `krb5.conf`.
     #[must_use]
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
-    /// Adds a new key of a principal to a keytab in that folder. It creates both if necessary.
+    /// Adds a new key of a principal to a keytab in that directory. It creates both if necessary.
     pub fn add_key(&self, principal: &str, keytab: &str) {
         let keytab = self.path(keytab);
         self.run(&[

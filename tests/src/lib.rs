@@ -8,7 +8,7 @@
 )]
 #![expect(
     clippy::print_stdout,
-    reason = "names the folders that a failed test keeps"
+    reason = "names the directories that a failed test keeps"
 )]
 
 mod agent;
@@ -35,14 +35,14 @@ pub use ensemble::{
     Ensemble, EnsembleSettings, FAILURE_DURATION_MIN, FaultyLinks, MntrStats, PeerType, ServerMode,
     SrvrStatus, remove_epoch_files,
 };
-pub use golden::{GoldenAcl, GoldenNode, GoldenStat, golden_folder, golden_nodes};
+pub use golden::{GoldenAcl, GoldenNode, GoldenStat, golden_directory, golden_nodes};
 pub use java::{compile_java, java_command};
 pub use kdc::Kdc;
 pub use load::{LoadSettings, WriteLedger, WriteLoad, prepare_load};
 pub use page::GuidePage;
 pub use process::{ServerKind, ServerProcess, ServerSettings, peak_memory_bytes, reserve_address};
 pub use session_names::SessionNames;
-pub use tools::{APACHE_CLASS_PATH, other_jars_folder, program_path, python_interpreter};
+pub use tools::{APACHE_CLASS_PATH, binary_path, other_jars_directory, python_interpreter};
 pub use tree::{
     DumpedZnode, SUPER_DIGEST, TreeDump, assert_same_tree, become_super_user, read_tree,
 };

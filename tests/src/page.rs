@@ -3,7 +3,7 @@
 //! ```text
 //! in the page                     in the test
 //! zkN                             the IP address of member N, also in a certificate
-//! ssh zkN COMMAND                 COMMAND, with the folder of member N in place of
+//! ssh zkN COMMAND                 COMMAND, with the directory of member N in place of
 //!                                 /var/lib/zk-server and /etc/zk-server
 //! systemctl, on a member          starts or stops that member
 //! export NAME=VALUE, umask MASK   applies to all later commands for this ensemble
@@ -18,9 +18,9 @@ use std::process::{Command, Output, Stdio};
 use std::{env, fs, thread};
 
 use crate::wait::POLL_INTERVAL;
-use crate::{Ensemble, program_path, script_path};
+use crate::{Ensemble, binary_path, script_path};
 
-/// The file in the folder of an ensemble with the shell code that runs before each command.
+/// The file in the directory of an ensemble with the shell code that runs before each command.
 const PROFILE_FILE: &str = "profile";
 /// Creates the file of the ensemble's super user, unless a page has done so.
 const SUPER_USER_FILE: &str = "[[ -e super.auth ]] || echo digest:super:golden > super.auth";
@@ -96,7 +96,7 @@ impl GuidePage {
         commands
     }
 
-    /// Runs one command in the folder of the ensemble, and returns its standard output.
+    /// Runs one command in the directory of the ensemble, and returns its standard output.
     ///
     /// # Panics
     /// If the command fails.
@@ -122,11 +122,11 @@ impl GuidePage {
         for sid in ensemble.sids() {
             script = script.replace(&format!("zk{sid}"), &ensemble.address(sid).ip().to_string());
         }
-        let profile = ensemble.folder().join(PROFILE_FILE);
+        let profile = ensemble.directory().join(PROFILE_FILE);
         let profile = File::options().create(true).append(true).open(profile);
-        let mut profile = profile.expect("the folder is ours");
+        let mut profile = profile.expect("the directory is ours");
         if script.starts_with("export ") || script.starts_with("umask ") {
-            writeln!(profile, "{script}").expect("the folder is ours");
+            writeln!(profile, "{script}").expect("the directory is ours");
         }
         let script = format!("{SUPER_USER_FILE}\nsource ./{PROFILE_FILE}\n{script}");
         run_script(&script, ensemble)
@@ -134,20 +134,20 @@ impl GuidePage {
 }
 
 fn run_script(script: &str, ensemble: &mut Ensemble) -> Output {
-    let folder = ensemble.folder().to_owned();
-    let requests = folder.join("requests");
-    fs::create_dir_all(&requests).expect("the folder is ours");
+    let directory = ensemble.directory().to_owned();
+    let requests = directory.join("requests");
+    fs::create_dir_all(&requests).expect("the directory is ours");
     let path = format!(
         "{}:{}:{}",
         script_path("hosts").display(),
-        program_path("").display(),
+        binary_path("").display(),
         env::var("PATH").expect("PATH is set")
     );
     let mut bash = Command::new("bash");
     bash.args(["-euo", "pipefail", "-c", script])
         .env("PATH", path)
-        .env("ENSEMBLE_FOLDER", &folder)
-        .current_dir(folder)
+        .env("ENSEMBLE_DIRECTORY", &directory)
+        .current_dir(directory)
         .stdin(Stdio::null());
     let shell = thread::spawn(move || bash.output());
     while !shell.is_finished() {
@@ -160,8 +160,8 @@ fn run_script(script: &str, ensemble: &mut Ensemble) -> Output {
 
 /// Performs the requests of `scripts/hosts/systemctl`. Each is a file such as `start.1`.
 fn serve_systemctl(requests: &Path, ensemble: &mut Ensemble) {
-    for entry in fs::read_dir(requests).expect("the folder is ours") {
-        let entry = entry.expect("the folder is ours");
+    for entry in fs::read_dir(requests).expect("the directory is ours") {
+        let entry = entry.expect("the directory is ours");
         let name = entry.file_name().to_string_lossy().into_owned();
         let (action, sid) = name.split_once('.').expect("a request names a member");
         let sid = sid.parse().expect("a member has a number");
@@ -171,6 +171,6 @@ fn serve_systemctl(requests: &Path, ensemble: &mut Ensemble) {
         if action != "stop" && !ensemble.running_sids().contains(&sid) {
             ensemble.spawn(sid);
         }
-        fs::remove_file(entry.path()).expect("the folder is ours");
+        fs::remove_file(entry.path()).expect("the directory is ours");
     }
 }

@@ -13,7 +13,7 @@ use zk_testkit::ReservedPort;
 
 use crate::agent::script_path;
 use crate::java::{QUICK_START_OPTIONS, compile_java};
-use crate::tools::program_path;
+use crate::tools::binary_path;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -125,7 +125,7 @@ impl ServerProcess {
     /// Starts a server on a free port of loopback and waits until it serves.
     ///
     /// # Panics
-    /// If it does not serve within a minute, or its program is missing.
+    /// If it does not serve within a minute, or its binary is missing.
     #[must_use]
     pub fn start(kind: ServerKind, settings: &ServerSettings) -> Self {
         Self::start_at(kind, settings, reserve_address())
@@ -146,7 +146,7 @@ impl ServerProcess {
     /// If it does not serve within a minute.
     ///
     /// # Panics
-    /// If its program is missing.
+    /// If its binary is missing.
     pub fn try_start_at(
         kind: ServerKind,
         settings: &ServerSettings,
@@ -160,7 +160,7 @@ impl ServerProcess {
     /// Starts a server, and does not wait until it serves. A member without a quorum never serves.
     ///
     /// # Panics
-    /// If its program is missing.
+    /// If its binary is missing.
     #[must_use]
     pub fn spawn(kind: ServerKind, settings: &ServerSettings, address: SocketAddr) -> Self {
         let config = write_config(settings, address);
@@ -183,7 +183,7 @@ impl ServerProcess {
     /// Starts a server that must refuse to serve. Returns its exit code and its errors.
     ///
     /// # Panics
-    /// If its program is missing.
+    /// If its binary is missing.
     #[must_use]
     pub fn run_until_exit(kind: ServerKind, settings: &ServerSettings) -> (Option<i32>, String) {
         let config = write_config(settings, reserve_address());
@@ -401,7 +401,7 @@ fn server_command(kind: ServerKind, settings: &ServerSettings, config: &Path) ->
 
 fn zk_server_command(settings: &ServerSettings, config: &Path) -> Command {
     let program = settings.program.clone();
-    let mut command = Command::new(program.unwrap_or_else(|| program_path("zk-server")));
+    let mut command = Command::new(program.unwrap_or_else(|| binary_path("zk-server")));
     command.arg("start-foreground").arg(config);
     command
 }
@@ -419,7 +419,7 @@ fn apache_command(settings: &ServerSettings, config: &Path) -> Command {
         .arg("-cp")
         .arg(format!(
             "{}:{}",
-            crate::other_jars_folder().map_or(CLASSPATH.to_owned(), |jars| format!("{jars}/*")),
+            crate::other_jars_directory().map_or(CLASSPATH.to_owned(), |jars| format!("{jars}/*")),
             compile_apache_launcher().display()
         ))
         .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")
@@ -429,24 +429,24 @@ fn apache_command(settings: &ServerSettings, config: &Path) -> Command {
     command
 }
 
-/// Compiles `scripts/ApacheServer.java` if it has changed, and returns the folder of its class.
+/// Compiles `scripts/ApacheServer.java` if it has changed, and returns the directory of its class.
 fn compile_apache_launcher() -> &'static Path {
     static LAUNCHER_CLASS_DIR: OnceLock<PathBuf> = OnceLock::new();
     LAUNCHER_CLASS_DIR.get_or_init(|| {
-        // A static is never dropped, so a temporary folder would stay. Use the build folder.
+        // A static is never dropped, so a temporary directory would stay. Use the build directory.
         let test = std::env::current_exe().expect("a test runs from a file");
-        let folder = test.with_extension("classes");
-        fs::create_dir_all(&folder).expect("the build folder is writable");
+        let directory = test.with_extension("classes");
+        fs::create_dir_all(&directory).expect("the build directory is writable");
         let (source, class) = (script_path("ApacheServer.java"), "ApacheServer.class");
         let modified = |path: &Path| path.metadata().and_then(|file| file.modified()).ok();
-        if modified(&folder.join(class)) > modified(&source) {
-            return folder;
+        if modified(&directory.join(class)) > modified(&source) {
+            return directory;
         }
         let compiled = compile_java(&source, CLASSPATH);
         // Another process may run the same tests, and must never read half of the class.
-        let copy = folder.join(std::process::id().to_string());
+        let copy = directory.join(std::process::id().to_string());
         fs::copy(compiled.path().join(class), &copy).expect("the class is compiled");
-        fs::rename(copy, folder.join(class)).expect("the build folder is writable");
-        folder
+        fs::rename(copy, directory.join(class)).expect("the build directory is writable");
+        directory
     })
 }

@@ -6,26 +6,26 @@ use std::path::PathBuf;
 /// The Java class path with Debian's jars of Apache ZooKeeper and Curator.
 pub const APACHE_CLASS_PATH: &str = "/usr/share/java/*";
 
-/// The folder in `ZK_TESTS_JARS`, whose jars replace Debian's for Apache's server and in
+/// The directory in `ZK_TESTS_JARS`, whose jars replace Debian's for Apache's server and in
 /// benchmarks.
 #[must_use]
-pub fn other_jars_folder() -> Option<String> {
+pub fn other_jars_directory() -> Option<String> {
     env::var("ZK_TESTS_JARS").ok()
 }
 
 /// The path of `zk-server` or `zk`, built from the current source.
 ///
 /// Cargo does not build the programs of other packages for a test, so those in `target` may be
-/// old. `cargo xtask` builds them and names their folder in `ZK_TESTS_PROGRAMS`.
+/// old. `cargo xtask` builds them and names their directory in `ZK_TESTS_BINARIES`.
 ///
 /// # Panics
 /// If `cargo xtask` has not started this process.
 #[must_use]
-pub fn program_path(name: &str) -> PathBuf {
-    let Some(folder) = env::var_os("ZK_TESTS_PROGRAMS") else {
+pub fn binary_path(name: &str) -> PathBuf {
+    let Some(directory) = env::var_os("ZK_TESTS_BINARIES") else {
         panic!("{name} must be built first: run this through `cargo xtask`, see its --help")
     };
-    PathBuf::from(folder).join(name)
+    PathBuf::from(directory).join(name)
 }
 
 /// The Python that has kazoo and selenium: `ZK_TESTS_PYTHON`, or else `python3`.

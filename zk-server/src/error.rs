@@ -73,7 +73,7 @@ fn address_hint(source: &io::Error) -> &'static str {
 }
 
 impl ServerError {
-    /// Whether another program has deleted or changed a file of the running server.
+    /// Whether another process has deleted or changed a file of the running server.
     pub(crate) const fn is_file_lost(&self) -> bool {
         matches!(self, Self::Data(DataError::Log(error)) if error.is_file_lost())
     }

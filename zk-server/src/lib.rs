@@ -1,7 +1,7 @@
 //! A ZooKeeper server: sockets, timers and storage threads around zk-server-core.
 //!
-//! [`Server`] runs a server within a process. The program `zk-server` adds a command line. To
-//! embed a server, disable the default feature `program`. The feature `console` adds the web
+//! [`Server`] runs a server within a process. The binary `zk-server` adds a command line. To
+//! embed a server, disable the default feature `binary`. The feature `console` adds the web
 //! console to the admin port, and the feature `kerberos` adds that SASL mechanism. The feature
 //! `tls` adds TLS, with the crypto provider of rustls that the application has installed.
 //!
@@ -38,7 +38,7 @@ pub use lifecycle::local_ensemble::{LocalMember, local_ensemble};
 pub use lifecycle::server::{RunningServer, Server, ServerBuilder};
 pub use lifecycle::status::ServerStatus;
 pub use limits::open_files::raise_file_limit;
-#[cfg(feature = "program")]
+#[cfg(feature = "binary")]
 #[doc(hidden)]
 pub use monitoring::logging;
 pub use monitoring::probe::query_role;

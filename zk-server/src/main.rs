@@ -1,4 +1,4 @@
-//! The program `zk-server`.
+//! The binary `zk-server`.
 #![expect(
     clippy::disallowed_methods,
     reason = "a program reads its environment and ends its process"
@@ -35,7 +35,7 @@ use zk_tls::GeneratedFiles;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Interval at which the program returns free memory to the system.
+/// Interval at which the binary returns free memory to the system.
 const MEMORY_RETURN_INTERVAL: Duration = Duration::from_secs(2);
 /// More threads are a typing error, which could exhaust the threads of the machine.
 const THREADS_MAX: i64 = 1024;
@@ -94,7 +94,7 @@ enum ServerCommand {
     Version,
     /// Run servers for development, without a configuration file.
     Dev(DevArgs),
-    /// Write manual pages and shell completions into a folder such as /usr/local/share.
+    /// Write manual pages and shell completions into a directory such as /usr/local/share.
     #[command(hide = true)]
     Manuals { share: PathBuf },
 }
@@ -119,7 +119,7 @@ struct DevArgs {
     /// choose. The port of the web console moves with it: 8080 for 2181, 8090 for 2191.
     #[arg(long, default_value_t = 2181)]
     port: u16,
-    /// The directory for data. Each server of an ensemble has its own folder in it.
+    /// The directory for data. Each server of an ensemble has its own directory in it.
     #[arg(long, value_name = "DIR", default_value = "./zk-data")]
     data: PathBuf,
     /// Use TLS with client certificates on the client ports and between the servers. The CA and the
@@ -246,7 +246,7 @@ fn start_foreground(
     )
 }
 
-/// Does nothing unless a unit with `Type=notify` has started the program.
+/// Does nothing unless a unit with `Type=notify` has started the binary.
 fn notify_systemd(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         warn!(%error, "cannot send a notification to systemd");

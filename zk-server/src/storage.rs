@@ -68,7 +68,7 @@ const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Least time between two searches for files to delete. Each search lists the directories.
 const TIDY_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// The nice value of background threads. If they compete with another thread for a processor, they
+/// The nice value of background threads. If they compete with another thread for a CPU, they
 /// get about a quarter of it.
 const BACKGROUND_NICE: i32 = 5;
 

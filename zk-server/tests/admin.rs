@@ -112,8 +112,8 @@ fn field_names(value: &Value) -> BTreeSet<String> {
 
 /// A recorded answer of Apache's server.
 fn golden_answer(server: &str, command: &str) -> String {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/fourletter");
-    std::fs::read_to_string(format!("{folder}/{server}/admin/{command}.json")).unwrap()
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/fourletter");
+    std::fs::read_to_string(format!("{directory}/{server}/admin/{command}.json")).unwrap()
 }
 
 async fn run_command(server: &RunningServer, name: &str) -> Value {

@@ -5,8 +5,8 @@ use tempfile::tempdir;
 use zk_proto::{Acl, CreateMode, Id, MultiOp, Perms, Reconfig, Request, Zxid};
 use zk_testkit::raw::set_data;
 
+use crate::binary::{start_foreground, stop_with_signal};
 use crate::common::{create_request_with_mode, digest_auth_request, open_session};
-use crate::program::{start_foreground, stop_with_signal};
 
 fn delete_request(path: &str) -> Request {
     Request::Delete {

@@ -35,8 +35,8 @@ fn mask_numbers(text: &str) -> String {
 
 /// A recorded answer of Apache's standalone server.
 fn golden_answer(word: &str) -> String {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/fourletter");
-    std::fs::read_to_string(format!("{folder}/standalone/{word}.txt")).unwrap()
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/fourletter");
+    std::fs::read_to_string(format!("{directory}/standalone/{word}.txt")).unwrap()
 }
 
 /// The series that Apache's server has since 3.9. The recordings are from 3.8.0.

@@ -8,10 +8,10 @@ use tempfile::tempdir;
 use zk_proto::{MultiOp, ReadOp, Request};
 use zk_testkit::raw::{get_data, set_data};
 
+use crate::binary::{start_foreground, stop_with_signal};
 use crate::common::{
     assert_contains, create_request, digest_auth_request, open_session, try_send, wait_until,
 };
-use crate::program::{start_foreground, stop_with_signal};
 
 const BUDGET_BYTES: usize = 32 << 20;
 

@@ -12,8 +12,8 @@ use crate::common::{
 
 /// A recorded answer of Apache's server.
 fn golden_answer(role: &str, word: &str) -> String {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/fourletter");
-    std::fs::read_to_string(format!("{folder}/{role}/{word}.txt")).unwrap()
+    let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/fourletter");
+    std::fs::read_to_string(format!("{directory}/{role}/{word}.txt")).unwrap()
 }
 
 /// The keys in lines of the form `key=value` or `key: value`.

@@ -41,7 +41,7 @@ pub(crate) fn check_api(record: bool) -> Result<()> {
     Ok(())
 }
 
-/// Returns the folder with the files.
+/// Returns the directory with the files.
 fn build_rustdoc_json() -> Result<PathBuf> {
     let rustdoc = workspace_root().join("crates/xtask/rustdoc-unstable");
     let mut doc = cargo_command(&["doc", "--quiet", "--no-deps", "-pzk-client", "-pzk-recipes"]);
@@ -53,6 +53,6 @@ fn build_rustdoc_json() -> Result<PathBuf> {
     let mut command = cargo_command(&["metadata", "--no-deps", "--format-version=1"]);
     let metadata: Value = serde_json::from_str(&read_output(&mut command)?)?;
     let target = metadata.get("target_directory").and_then(Value::as_str);
-    let target = target.context("cargo metadata reported no target folder")?;
+    let target = target.context("cargo metadata reported no target directory")?;
     Ok(PathBuf::from(target).join("doc"))
 }

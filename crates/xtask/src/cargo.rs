@@ -6,16 +6,16 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-/// The environment variable from which tests and benchmarks read the folder of the programs.
-pub(crate) const PROGRAMS_DIR_VARIABLE: &str = "ZK_TESTS_PROGRAMS";
+/// The environment variable from which tests and benchmarks read the directory of the binaries.
+pub(crate) const BINARIES_DIR_VARIABLE: &str = "ZK_TESTS_BINARIES";
 
-/// The options of `deploy/build-programs`, whose build is then reused.
+/// The options of `deploy/build-binaries`, whose build is then reused.
 const RELEASE_PACKAGES: [&str; 3] = ["-pzk-server", "-pzk-command", "--features=aws-lc,kerberos"];
 
 /// The Cargo profile of the suites.
 pub(crate) const SUITES_PROFILE: &str = "suites";
 
-/// One set of features for all suites and their programs, so that they share one build.
+/// One set of features for all suites and their binaries, so that they share one build.
 const SUITES_FEATURES: &str = "--features=suites,release-features";
 
 /// The packages with the tests of the suites. `workspace-hack` adds the features of the others.
@@ -36,14 +36,14 @@ const SUITES_PACKAGES: [&str; 13] = [
 ];
 
 /// `cargo run` sets the variable. Its value during the build may name another checkout, if both
-/// share a target folder.
+/// share a target directory.
 pub(crate) fn workspace_root() -> PathBuf {
     std::env::var_os("CARGO_MANIFEST_DIR")
         .map_or(".".into(), |xtask| Path::new(&xtask).join("../.."))
 }
 
-/// Builds programs of the workspace with a Cargo profile. Returns their folder.
-pub(crate) fn build_programs(profile: &str, names: &[&str]) -> Result<PathBuf> {
+/// Builds binaries of the workspace with a Cargo profile. Returns their directory.
+pub(crate) fn build_binaries(profile: &str, names: &[&str]) -> Result<PathBuf> {
     let mut build = cargo_command(&["build", "--profile", profile]);
     if profile == SUITES_PROFILE {
         build.args(["--workspace", SUITES_FEATURES]);
@@ -56,11 +56,11 @@ pub(crate) fn build_programs(profile: &str, names: &[&str]) -> Result<PathBuf> {
     build.args(["--message-format", "json-render-diagnostics"]);
     let output = read_output(&mut build)?;
     let messages = serde_json::Deserializer::from_str(&output).into_iter::<Value>();
-    let folder = messages.flatten().find_map(|message| {
-        let program = Path::new(message.get("executable")?.as_str()?);
-        Some(program.parent()?.to_owned())
+    let directory = messages.flatten().find_map(|message| {
+        let binary = Path::new(message.get("executable")?.as_str()?);
+        Some(binary.parent()?.to_owned())
     });
-    folder.context("cargo build reported no program")
+    directory.context("cargo build reported no binary")
 }
 
 /// The command `cargo nextest run` for a profile of `tests/nextest.toml`.
@@ -70,12 +70,12 @@ pub(crate) fn nextest_command(profile: &str) -> Command {
     command
 }
 
-/// The same with the build of the suites, for tests that start the programs in `programs`.
-pub(crate) fn suite_command(profile: &str, programs: &Path) -> Command {
+/// The same with the build of the suites, for tests that start the binaries in `binaries`.
+pub(crate) fn suite_command(profile: &str, binaries: &Path) -> Command {
     let mut command = nextest_command(profile);
     command.args(["--cargo-profile", SUITES_PROFILE, "--run-ignored", "all"]);
     command.args(SUITES_PACKAGES).arg(SUITES_FEATURES);
-    command.env(PROGRAMS_DIR_VARIABLE, programs);
+    command.env(BINARIES_DIR_VARIABLE, binaries);
     command
 }
 
@@ -86,15 +86,15 @@ pub(crate) fn run_command(command: &mut Command) -> Result<()> {
 
 /// Like [`run_command`], but returns the standard output.
 pub(crate) fn read_output(command: &mut Command) -> Result<String> {
-    let program = command.get_program().display().to_string();
+    let binary = command.get_program().display().to_string();
     let output = command
         .current_dir(workspace_root())
         .stderr(Stdio::inherit())
         .output();
-    let output = output.with_context(|| format!("cannot start {program}"))?;
+    let output = output.with_context(|| format!("cannot start {binary}"))?;
     ensure!(
         output.status.success(),
-        "{program} failed with {}",
+        "{binary} failed with {}",
         output.status
     );
     Ok(String::from_utf8(output.stdout)?)

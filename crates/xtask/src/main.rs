@@ -1,4 +1,4 @@
-//! `cargo xtask`: everything that needs built programs or other tools than Rust.
+//! `cargo xtask`: everything that needs built binaries or other tools than Rust.
 #![expect(clippy::print_stdout, reason = "a command line prints")]
 #![expect(clippy::disallowed_methods, reason = "reads clocks and writes files")]
 
@@ -15,10 +15,10 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Parser;
 
-use crate::cargo::{PROGRAMS_DIR_VARIABLE, SUITES_PROFILE, build_programs, run_command};
+use crate::cargo::{BINARIES_DIR_VARIABLE, SUITES_PROFILE, build_binaries, run_command};
 use crate::suites::Suite;
 
-/// Builds the programs from the current source, and tests or measures them.
+/// Builds the binaries from the current source, and tests or measures them.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask")]
 enum Task {
@@ -46,7 +46,7 @@ enum Task {
     },
     /// Compares with Apache ZooKeeper, Curator and kazoo, and writes docs/benchmarks.md.
     Bench {
-        /// The Cargo profile of the programs.
+        /// The Cargo profile of the binaries.
         #[arg(long, default_value = "release")]
         profile: String,
         /// Arguments for `zk-benches`. `help` lists them.
@@ -55,7 +55,7 @@ enum Task {
     },
     /// Counts the server's instructions for five operations, and fails if a count has grown.
     Instructions {
-        /// Measure this program instead of a release build of the current source.
+        /// Measure this binary instead of a release build of the current source.
         #[arg(long)]
         server: Option<PathBuf>,
         /// `--record` accepts the counts. `--tree-sizes 1000 1000000` counts writes with snapshots.
@@ -81,13 +81,13 @@ fn run_task(task: Task) -> Result<()> {
         Task::Soak { duration, seed } => soak::run_campaigns(duration, seed),
         Task::Bench { profile, arguments } => {
             tools::require_tools(&[tools::APACHE, tools::CURATOR, tools::KAZOO])?;
-            // In one build, the features of the benchmarks would change the measured programs.
-            build_programs(&profile, &["zk-benches"])?;
-            let programs = build_programs(&profile, &["zk-server", "zk"])?;
-            let mut benchmark = Command::new(programs.join("zk-benches"));
+            // In one build, the features of the benchmarks would change the measured binaries.
+            build_binaries(&profile, &["zk-benches"])?;
+            let binaries = build_binaries(&profile, &["zk-server", "zk"])?;
+            let mut benchmark = Command::new(binaries.join("zk-benches"));
             run_command(
                 benchmark
-                    .env(PROGRAMS_DIR_VARIABLE, &programs)
+                    .env(BINARIES_DIR_VARIABLE, &binaries)
                     .args(arguments),
             )
         }
@@ -95,10 +95,10 @@ fn run_task(task: Task) -> Result<()> {
             tools::require_tools(&[tools::VALGRIND, tools::REAL_TIME_PRIORITY])?;
             let server = match server {
                 Some(server) => std::path::absolute(server)?,
-                None => build_programs("release", &["zk-server"])?.join("zk-server"),
+                None => build_binaries("release", &["zk-server"])?.join("zk-server"),
             };
-            let programs = build_programs(SUITES_PROFILE, &["zk-benches"])?;
-            let mut benchmark = Command::new(programs.join("zk-benches"));
+            let binaries = build_binaries(SUITES_PROFILE, &["zk-benches"])?;
+            let mut benchmark = Command::new(binaries.join("zk-benches"));
             benchmark.args(["instructions", "--server"]).arg(server);
             run_command(benchmark.args(arguments))
         }

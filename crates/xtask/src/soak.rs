@@ -8,7 +8,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail};
 
-use crate::cargo::{SUITES_PROFILE, build_programs, run_command, suite_command};
+use crate::cargo::{SUITES_PROFILE, build_binaries, run_command, suite_command};
 use crate::tools::{self, KERBEROS_HEADERS, NEXTEST, STRACE};
 
 /// One run of the simulator or of a long test.
@@ -57,8 +57,8 @@ const CAMPAIGNS: [Campaign; 5] = [
 /// Repeats campaigns until `duration` is over or one fails. Each gets about the same time.
 pub(crate) fn run_campaigns(duration: Duration, first_seed: Option<u64>) -> Result<()> {
     tools::require_tools(&[KERBEROS_HEADERS, NEXTEST, STRACE])?;
-    let programs = build_programs(SUITES_PROFILE, &["zk-server", "zk", "zk-sim"])?;
-    run_command(suite_command("soak", &programs).arg("--no-run"))?;
+    let binaries = build_binaries(SUITES_PROFILE, &["zk-server", "zk", "zk-sim"])?;
+    run_command(suite_command("soak", &binaries).arg("--no-run"))?;
     // A run uses fewer than one seed per millisecond, so the next run has new seeds.
     let first_seed = first_seed.unwrap_or(UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
     let mut totals = CAMPAIGNS.map(|campaign| (campaign, 0, Duration::ZERO));
@@ -69,7 +69,7 @@ pub(crate) fn run_campaigns(duration: Duration, first_seed: Option<u64>) -> Resu
         let (seed, start) = (first_seed + *passed, Instant::now());
         let title = format!("{} {} from seed {seed}", campaign.size, campaign.unit);
         println!("running {title}");
-        campaign.run(&programs, seed).context(title)?;
+        campaign.run(&binaries, seed).context(title)?;
         *passed += campaign.size;
         *time += start.elapsed();
         let counts = totals
@@ -86,14 +86,14 @@ pub(crate) fn run_campaigns(duration: Duration, first_seed: Option<u64>) -> Resu
 
 impl Campaign {
     /// Shows the output only after a failure.
-    fn run(&self, programs: &Path, seed: u64) -> Result<()> {
+    fn run(&self, binaries: &Path, seed: u64) -> Result<()> {
         let output = match self.runner {
-            CampaignRunner::Simulator(options) => Command::new(programs.join("zk-sim"))
+            CampaignRunner::Simulator(options) => Command::new(binaries.join("zk-sim"))
                 .args(options)
                 .arg(format!("--seeds={seed}..{}", seed + self.size))
                 .arg(format!("--jobs={}", available_parallelism()?))
                 .output()?,
-            CampaignRunner::ProcessTest(name) => suite_command("soak", programs)
+            CampaignRunner::ProcessTest(name) => suite_command("soak", binaries)
                 .arg(name)
                 .env("ZK_TESTS_SEED", seed.to_string())
                 .output()?,

@@ -1,11 +1,11 @@
-//! The named suites: their tools, their programs and their tests.
+//! The named suites: their tools, their binaries and their tests.
 
 use std::process::Command;
 
 use anyhow::Result;
 use clap::ValueEnum;
 
-use crate::cargo::{SUITES_PROFILE, build_programs, nextest_command, run_command, suite_command};
+use crate::cargo::{SUITES_PROFILE, build_binaries, nextest_command, run_command, suite_command};
 use crate::tools::{
     self, APACHE, BROWSER, CURATOR, CURL, DOCKER, ExternalTool, JQ, KAZOO, KERBEROS,
     KERBEROS_HEADERS, KUBERNETES, MMDEBSTRAP, MOUNT_NAMESPACES, NEXTEST, PKITS, PROMETHEUS,
@@ -28,7 +28,7 @@ pub(crate) enum Suite {
     Sweeps,
     /// The bugs that are planted in the simulator. Its checks must find each of them.
     Planted,
-    /// The image, and ensembles in containers, with a development build of the programs.
+    /// The image, and ensembles in containers, with a development build of the binaries.
     Containers,
     /// The image in target/dist.
     Image,
@@ -50,8 +50,8 @@ pub(crate) fn run_suite(suite: Suite, arguments: &[String]) -> Result<()> {
     }
 
     tools::require_tools(&[KERBEROS_HEADERS])?;
-    let programs = build_programs(SUITES_PROFILE, &["zk-server", "zk"])?;
-    let mut tests = suite_command(profile, &programs);
+    let binaries = build_binaries(SUITES_PROFILE, &["zk-server", "zk"])?;
+    let mut tests = suite_command(profile, &binaries);
     match suite {
         Suite::E2e => {
             // Production machines have enough CPUs for tokio's multi-threaded scheduler.
@@ -61,7 +61,7 @@ pub(crate) fn run_suite(suite: Suite, arguments: &[String]) -> Result<()> {
         Suite::Containers => {
             let mut build_image = Command::new("bash");
             build_image.arg("deploy/docker/build");
-            run_command(build_image.env("PROGRAMS_DIR", &programs))?;
+            run_command(build_image.env("BINARIES_DIR", &binaries))?;
             tests.args(CONTAINER_TESTS);
         }
         Suite::Image => {

@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 
 use crate::cargo::workspace_root;
 
-/// A program, library or permission that a machine may lack.
+/// A binary, library or permission that a machine may lack.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ExternalTool {
     name: &'static str,

@@ -55,7 +55,7 @@ impl Cli {
     }
 }
 
-/// The commands of the program.
+/// The commands of the binary.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CliCommand {
     #[command(flatten)]
@@ -116,7 +116,7 @@ pub(crate) enum CliCommand {
     /// Run or restore a server in a pod of the Helm chart
     #[command(hide = true)]
     Pod(PodArgs),
-    /// Write manual pages and shell completions into a folder such as /usr/local/share
+    /// Write manual pages and shell completions into a directory such as /usr/local/share
     #[command(hide = true)]
     Manuals { share: PathBuf },
 }

@@ -33,8 +33,8 @@ struct RecordedConnection {
 }
 
 fn read_connections() -> Vec<(String, RecordedConnection)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/quorum");
-    let mut files: Vec<_> = fs::read_dir(folder)
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/quorum");
+    let mut files: Vec<_> = fs::read_dir(directory)
         .unwrap()
         .map(|file| file.unwrap().path())
         .collect();

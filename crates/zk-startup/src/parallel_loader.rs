@@ -1,4 +1,4 @@
-//! Loads a large snapshot on two processors.
+//! Loads a large snapshot on two CPUs.
 //!
 //! ```text
 //! caller: decode, allocate, compute digests ── batches ──> thread: link, sort, index

@@ -120,8 +120,8 @@ impl DataDirectories {
     }
 
     fn initialize_file_paths(&self) -> [PathBuf; 2] {
-        let folders = [&self.config.data_log_dir, &self.config.data_dir];
-        folders.map(|folder| folder.join(names::INITIALIZE_FILE))
+        let directories = [&self.config.data_log_dir, &self.config.data_dir];
+        directories.map(|directory| directory.join(names::INITIALIZE_FILE))
     }
 
     /// The number of the present history. It changes when the history is truncated or replaced.

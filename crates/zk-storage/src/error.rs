@@ -526,7 +526,7 @@ pub enum LogError {
     },
     /// A file no longer contains what the server wrote.
     #[error(
-        "another program cut or overwrote {} while the server ran: exclude the data directories \
+        "another process cut or overwrote {} while the server ran: exclude the data directories \
          from log rotation and cleanup jobs",
         path.display()
     )]
@@ -540,7 +540,7 @@ pub enum LogError {
 }
 
 impl LogError {
-    /// Whether another program has corrupted the files. The disk works, and the state in memory is
+    /// Whether another process has corrupted the files. The disk works, and the state in memory is
     /// correct, so the server can [rescue](crate::StorageWorker::rescue) it.
     #[must_use]
     pub const fn is_file_lost(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The finished files that a restart would read. Another program can delete or cut them while the
+//! The finished files that a restart would read. Another process can delete or cut them while the
 //! server runs, and no write of the server fails because of that.
 
 use std::io;

@@ -370,8 +370,8 @@ mod tests {
         disk.put_file(Path::new("/f"), &content);
         assert_stream_matches(&disk, Path::new("/f"), &content);
 
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("f");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("f");
         let file = RealFileSystem.open(&path, OpenMode::CreateNew).unwrap();
         file.write_all_at(&content, 0).unwrap();
         assert_stream_matches(&RealFileSystem, &path, &content);

@@ -51,7 +51,7 @@ pub struct ClientLoad {
     pub address: String,
     /// The end of the session id, such as `..00ff1a`.
     pub session: String,
-    /// The server's estimate of the processor time for this client.
+    /// The server's estimate of the CPU time for this client.
     pub work_us_per_second: u64,
     /// The memory that the server holds for this client.
     pub memory_bytes: u64,

@@ -1,8 +1,8 @@
 //! Tools for tests of ZooKeeper applications: a server in the test process, and faults on demand.
 //!
 //! - [`#[zk_testkit::test]`](macro@test) gives a test its own server and client.
-//! - [`TestServer`] is a standalone server in the test process, with data in a temporary folder. It
-//!   can expire sessions, and it can list the znodes, watches and sessions that a test leaves
+//! - [`TestServer`] is a standalone server in the test process, with data in a temporary directory.
+//!   It can expire sessions, and it can list the znodes, watches and sessions that a test leaves
 //!   behind.
 //! - [`Ensemble`] runs several servers in the test process. It can kill, pause, disconnect, delay
 //!   and restart each of them.

@@ -207,9 +207,9 @@ fn verify_below_root(
     leaf_extensions: &[u8],
     list: Option<&[u8]>,
 ) -> Result<(), String> {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let write = |label: &str, der: &[u8]| {
-        let path = folder.path().join(label);
+        let path = directory.path().join(label);
         fs::write(&path, pem::encode(&pem::Pem::new(label, der))).unwrap();
         path
     };

@@ -358,7 +358,7 @@ impl<T, C> ConfigStore<T, C> {
     /// each rollout, so the version of the history counts the rollouts that have ended.
     async fn end_rollout(&self, txn: Txn) -> Result<Txn> {
         let txn = txn.delete(self.staged_path());
-        // The history is missing if another program has staged the value.
+        // The history is missing if another process has staged the value.
         match self.ensure_history().await {
             // A promotion cannot create the history either, so none is under way.
             Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => return Ok(txn),

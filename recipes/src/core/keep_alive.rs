@@ -332,7 +332,7 @@ impl KeepAliveTask {
                 return Ok(());
             }
             ConflictPolicy::Replace if !is_first => return Err(Error::Replaced { path }),
-            // Persistent data belongs to another program.
+            // Persistent data belongs to another process.
             _ if owner.0 == 0 && stat.data_length > 0 => return Err(error.into()),
             ConflictPolicy::Replace => info!(path, %owner, "replacing another client's znode"),
         }
@@ -394,7 +394,7 @@ impl KeepAliveTask {
             && stat.czxid == czxid
         {
             if stat.mzxid != self.written_zxid {
-                // The pause limits the load if another program rewrites its data too.
+                // The pause limits the load if another process rewrites its data too.
                 session.retry().back_off().await;
                 let node = session.get(&self.spec.path).optional().await?;
                 match node.filter(|node| node.stat.czxid == czxid) {

@@ -393,7 +393,7 @@ impl TimeLease {
 }
 
 /// A [`TimeLease`] that this client has. Its [`Term`] ends at the end of the lease and does not
-/// depend on the session. It also ends if another program deletes or replaces the record.
+/// depend on the session. It also ends if another process deletes or replaces the record.
 /// [`commit`](Term::commit) returns [`Error::Lost`] as soon as the lease is renewed, released or
 /// given to another client.
 ///

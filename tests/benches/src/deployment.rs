@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
-use zk_tests::{Ensemble, EnsembleSettings, ServerKind, SrvrStatus, program_path, reserve_address};
+use zk_tests::{Ensemble, EnsembleSettings, ServerKind, SrvrStatus, binary_path, reserve_address};
 
 use crate::results::to_mib;
 use crate::{BenchOptions, read_output, repository_root};
@@ -34,7 +34,8 @@ impl Deployment {
         if options.quick {
             java_options.extend(["-Xms64m", "-Xmx256m"]);
         }
-        let ensemble = Ensemble::new(&settings.for_benchmark(&options.data_folder, &java_options));
+        let ensemble =
+            Ensemble::new(&settings.for_benchmark(&options.data_directory, &java_options));
         Self::from(ensemble)
     }
 
@@ -146,7 +147,7 @@ pub(crate) fn load_command(
     arguments: &str,
     duration: Duration,
 ) -> Command {
-    let mut command = Command::new(program_path("zk"));
+    let mut command = Command::new(binary_path("zk"));
     command
         .args(["--json", "--timeout=40s", "--server", servers, "bench"])
         .args(arguments.split(' '))

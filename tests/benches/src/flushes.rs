@@ -22,7 +22,7 @@ const SNAPSHOT_WRITES: usize = COUNTED_WRITES / 2;
 
 pub(crate) fn check_flushes_per_batch(options: &BenchOptions) -> Result<()> {
     for kind in [JournaledFileSystem::Ext4, JournaledFileSystem::Xfs] {
-        let disk = LoopDisk::mount(&options.data_folder, "flushes", kind)?;
+        let disk = LoopDisk::mount(&options.data_directory, "flushes", kind)?;
         let (flushes, batches) = count_flushes_and_batches(&disk)?;
         let ratio = flushes as f64 / batches as f64;
         let name = kind.name();
@@ -38,7 +38,7 @@ pub(crate) fn check_flushes_per_batch(options: &BenchOptions) -> Result<()> {
 
 fn count_flushes_and_batches(disk: &LoopDisk) -> Result<(u64, i64)> {
     let settings = EnsembleSettings::standalone(ServerKind::Ours)
-        .for_benchmark(disk.folder(), &[])
+        .for_benchmark(disk.directory(), &[])
         .set("snapCount", &SNAPSHOT_WRITES.to_string());
     let server = Ensemble::start(&settings);
     let count_batches = || server.mntr_stats(1).number("cnt_fsynctime");

@@ -3,7 +3,7 @@
 //! The work of a server depends on how messages fall into batches. These rules make it repeatable
 //! on a busy machine:
 //!
-//! - The servers and the client share one processor. The servers have real-time priority, so their
+//! - The servers and the client share one CPU. The servers have real-time priority, so their
 //!   threads always run in the same order, and the client continues only when all are idle.
 //! - The data is in memory, so no thread waits for a disk.
 //! - Ticks and heartbeats are so rare that no timer expires and no client needs pings.
@@ -27,7 +27,7 @@ use zk_testkit::raw::{RawClient, create, create_op, delete, get_children, get_da
 use zk_tests::{Ensemble, ServerKind};
 
 use crate::deployment::{SESSION_AND_START_TIMEOUT, settings_for_size};
-use crate::{read_output, repository_root, scratch_folder};
+use crate::{read_output, repository_root, scratch_directory};
 
 const RECORD_FILE: &str = "tests/benches/instructions.json";
 /// A count may exceed the recorded one by this much.
@@ -46,7 +46,7 @@ type InstructionCounts = BTreeMap<String, u64>;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct InstructionOptions {
-    /// The program zk-server
+    /// The binary zk-server
     #[arg(long)]
     server: PathBuf,
     /// Record the counts in tests/benches/instructions.json instead of comparing them
@@ -58,7 +58,7 @@ pub(crate) struct InstructionOptions {
 }
 
 pub(crate) fn count_instructions(options: &InstructionOptions) -> Result<()> {
-    use_one_processor()?;
+    use_one_cpu()?;
     let server = &options.server.canonicalize().context("no such server")?;
     for &znodes in &options.tree_sizes {
         let count = count_write_with_snapshots(server, znodes)?;
@@ -75,11 +75,11 @@ pub(crate) fn count_instructions(options: &InstructionOptions) -> Result<()> {
     compare_counts(&counts, &serde_json::from_slice(&fs::read(file)?)?)
 }
 
-/// Binds this process and its future children to the first processor that it may use.
-fn use_one_processor() -> Result<()> {
+/// Binds this process and its future children to the first CPU that it may use.
+fn use_one_cpu() -> Result<()> {
     let status = procfs::process::Process::myself()?.status()?;
     let allowed = status.cpus_allowed_list.unwrap_or_default();
-    let (first, _) = allowed.first().context("no list of processors")?;
+    let (first, _) = allowed.first().context("no list of CPUs")?;
     let arguments = [first.to_string(), process::id().to_string()];
     read_output(Command::new("taskset").arg("-pc").args(arguments)).map(drop)
 }
@@ -155,12 +155,12 @@ fn count_write_with_snapshots(server: &Path, znodes: usize) -> Result<u64> {
     let mut client = one.connect()?;
     create_znodes(&mut client, "/load", ZNODES, &VALUE)?;
     create_znodes(&mut client, "/filled", znodes, &[b'v'; 100])?;
-    let folder = one.ensemble.data_dir(1).join("version-2");
+    let directory = one.ensemble.data_dir(1).join("version-2");
     let mut write_until_snapshots = |count| {
         let mut writes = 0;
         for _ in 0..count {
-            let before = newest_snapshot_zxid(&folder)?;
-            while newest_snapshot_zxid(&folder)? == before {
+            let before = newest_snapshot_zxid(&directory)?;
+            while newest_snapshot_zxid(&directory)? == before {
                 for round in 0..ZNODES / IN_FLIGHT {
                     writes += write(&mut client, round)?;
                 }
@@ -173,12 +173,12 @@ fn count_write_with_snapshots(server: &Path, znodes: usize) -> Result<u64> {
     one.count(&name, || write_until_snapshots(SNAPSHOTS))
 }
 
-fn newest_snapshot_zxid(folder: &Path) -> Result<Option<u64>> {
+fn newest_snapshot_zxid(directory: &Path) -> Result<Option<u64>> {
     let parse_zxid = |name: OsString| {
         let zxid = name.to_str()?.strip_prefix("snapshot.")?;
         u64::from_str_radix(zxid, 16).ok()
     };
-    let entries = fs::read_dir(folder)?.collect::<Result<Vec<_>, _>>()?;
+    let entries = fs::read_dir(directory)?.collect::<Result<Vec<_>, _>>()?;
     let names = entries.iter().map(fs::DirEntry::file_name);
     Ok(names.filter_map(parse_zxid).max())
 }
@@ -296,22 +296,22 @@ fn mutex_page(up_to: &str) -> Request {
 struct CountedServers {
     ensemble: Ensemble,
     /// Contains the pipes of `vgdb` and the files that callgrind writes.
-    folder: TempDir,
+    directory: TempDir,
     dumps: usize,
 }
 
 impl CountedServers {
     fn start(server: &Path, size: usize) -> Result<Self> {
         let launcher = "chrt --fifo 1 valgrind --tool=callgrind --instr-atstart=no";
-        let folder = TempDir::new_in(scratch_folder())?;
-        let output = format!("--callgrind-out-file={}/%p", folder.path().display());
+        let directory = TempDir::new_in(scratch_directory())?;
+        let output = format!("--callgrind-out-file={}/%p", directory.path().display());
         let launcher = launcher.split(' ').map(String::from);
-        let launcher = launcher.chain([output, vgdb_prefix(&folder)]);
+        let launcher = launcher.chain([output, vgdb_prefix(&directory)]);
         let settings = settings_for_size(ServerKind::Ours, size)
             .for_benchmark(Path::new("/dev/shm"), &[])
             .set("tickTime", &TICK.as_millis().to_string())
             .set("failover.timeoutMs", &TICK.as_millis().to_string())
-            .with_program(server, launcher.collect());
+            .with_binary(server, launcher.collect());
         let mut ensemble = Ensemble::new(&settings);
         // If two members elect the leader, it is always the second one.
         let mut started = Vec::new();
@@ -324,7 +324,7 @@ impl CountedServers {
         }
         Ok(Self {
             ensemble,
-            folder,
+            directory,
             dumps: 0,
         })
     }
@@ -366,8 +366,8 @@ impl CountedServers {
         let mut instructions = 0;
         for sid in self.ensemble.sids() {
             let dump = format!("{}.{}", self.ensemble.process(sid).pid(), self.dumps);
-            let profile = scratch_folder().join(format!("{name}.{sid}.callgrind"));
-            fs::rename(self.folder.path().join(dump), &profile)
+            let profile = scratch_directory().join(format!("{name}.{sid}.callgrind"));
+            fs::rename(self.directory.path().join(dump), &profile)
                 .context("callgrind wrote no file")?;
             let text = fs::read_to_string(profile)?;
             let total = text.lines().find_map(|line| line.strip_prefix("totals: "));
@@ -381,15 +381,15 @@ impl CountedServers {
     fn send_to_callgrind(&self, commands: &[&str]) -> Result<()> {
         for sid in self.ensemble.sids() {
             let pid = format!("--pid={}", self.ensemble.process(sid).pid());
-            let target = [pid, vgdb_prefix(&self.folder)];
+            let target = [pid, vgdb_prefix(&self.directory)];
             read_output(Command::new("vgdb").args(target).args(commands))?;
         }
         Ok(())
     }
 }
 
-fn vgdb_prefix(folder: &TempDir) -> String {
-    format!("--vgdb-prefix={}/vgdb", folder.path().display())
+fn vgdb_prefix(directory: &TempDir) -> String {
+    format!("--vgdb-prefix={}/vgdb", directory.path().display())
 }
 
 #[cfg(test)]

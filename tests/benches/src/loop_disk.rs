@@ -41,18 +41,18 @@ impl JournaledFileSystem {
 /// A mounted, empty file system. Dropping this unmounts and deletes it.
 #[derive(Debug)]
 pub(crate) struct LoopDisk {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl LoopDisk {
-    /// Creates the folder `name` in `parent`, with its image beside it. Replaces the disk that an
-    /// interrupted run has left there.
+    /// Creates the directory `name` in `parent`, with its image beside it. Replaces the disk that
+    /// an interrupted run has left there.
     pub(crate) fn mount(parent: &Path, name: &str, kind: JournaledFileSystem) -> Result<Self> {
-        let folder = parent.join(name);
-        remove_disk(&folder)?;
-        fs::create_dir_all(&folder)?;
-        let disk = Self { folder };
-        let image = image_path(&disk.folder);
+        let directory = parent.join(name);
+        remove_disk(&directory)?;
+        fs::create_dir_all(&directory)?;
+        let disk = Self { directory };
+        let image = image_path(&disk.directory);
         let volume = rustix::fs::statvfs(parent)?;
         let free_bytes = volume.f_bavail * volume.f_frsize;
         fs::File::create(&image)?.set_len(IMAGE_BYTES_MAX.min(free_bytes / 4 * 3))?;
@@ -62,19 +62,19 @@ impl LoopDisk {
         let mut attach = Command::new("losetup");
         attach.args(["--find", "--show", "--direct-io=on"]);
         let device = read_output(attach.arg(&image))?;
-        let mounted = read_output(Command::new("mount").arg(&device).arg(&disk.folder));
+        let mounted = read_output(Command::new("mount").arg(&device).arg(&disk.directory));
         // The kernel detaches a device that is in use when it is unmounted.
         read_output(Command::new("losetup").args(["--detach", &device]))?;
         mounted.map(|_| disk)
     }
 
-    pub(crate) fn folder(&self) -> &Path {
-        &self.folder
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
     }
 
     /// The number of flushes that the block device has completed.
     pub(crate) fn count_flushes(&self) -> Result<u64> {
-        let counters = fs::read_to_string(device_folder(&self.folder)?.join("stat"))?;
+        let counters = fs::read_to_string(device_directory(&self.directory)?.join("stat"))?;
         let flushes = counters.split_whitespace().nth(FLUSHES_FIELD);
         Ok(flushes.context("flushes need Linux 5.5")?.parse()?)
     }
@@ -82,18 +82,18 @@ impl LoopDisk {
 
 impl Drop for LoopDisk {
     fn drop(&mut self) {
-        if let Err(error) = remove_disk(&self.folder) {
-            eprintln!("{} stays: {error}", self.folder.display());
+        if let Err(error) = remove_disk(&self.directory) {
+            eprintln!("{} stays: {error}", self.directory.display());
         }
     }
 }
 
-/// Whether the folder is on XFS, or on ext4 with a journal.
-pub(crate) fn has_journal(folder: &Path) -> Result<bool> {
-    Ok(match file_system_type(folder)?.as_str() {
+/// Whether the directory is on XFS, or on ext4 with a journal.
+pub(crate) fn has_journal(directory: &Path) -> Result<bool> {
+    Ok(match file_system_type(directory)?.as_str() {
         "xfs" => true,
         "ext4" => {
-            let device = device_folder(folder)?;
+            let device = device_directory(directory)?;
             let name = device.file_name().unwrap_or_default();
             let settings = Path::new("/sys/fs/ext4").join(name);
             fs::read_to_string(settings.join("journal_task"))?.trim() != "<none>"
@@ -102,49 +102,49 @@ pub(crate) fn has_journal(folder: &Path) -> Result<bool> {
     })
 }
 
-/// Describes the file system of a folder for a report.
-pub(crate) fn describe_file_system(folder: &Path) -> Result<String> {
-    let mut text = file_system_type(folder)?;
+/// Describes the file system of a directory for a report.
+pub(crate) fn describe_file_system(directory: &Path) -> Result<String> {
+    let mut text = file_system_type(directory)?;
     if text == "ext4" {
-        let with = if has_journal(folder)? {
+        let with = if has_journal(directory)? {
             "with"
         } else {
             "without"
         };
         text = format!("ext4 {with} a journal");
     }
-    if device_folder(folder).is_ok_and(|device| device.join("loop").exists()) {
+    if device_directory(directory).is_ok_and(|device| device.join("loop").exists()) {
         text.push_str(" on a loop device");
     }
     Ok(text)
 }
 
-fn file_system_type(folder: &Path) -> Result<String> {
-    let table = read_output(Command::new("df").arg("--output=fstype").arg(folder))?;
+fn file_system_type(directory: &Path) -> Result<String> {
+    let table = read_output(Command::new("df").arg("--output=fstype").arg(directory))?;
     Ok(table.lines().last().unwrap_or_default().trim().to_owned())
 }
 
-/// The folder in `/sys` of the block device that holds `folder`.
-fn device_folder(folder: &Path) -> Result<PathBuf> {
-    let device = fs::metadata(folder)?.dev();
+/// The directory in `/sys` of the block device that holds `directory`.
+fn device_directory(directory: &Path) -> Result<PathBuf> {
+    let device = fs::metadata(directory)?.dev();
     let major = rustix::fs::major(device);
     let minor = rustix::fs::minor(device);
     Ok(fs::canonicalize(format!("/sys/dev/block/{major}:{minor}"))?)
 }
 
-fn image_path(folder: &Path) -> PathBuf {
-    folder.with_extension("img")
+fn image_path(directory: &Path) -> PathBuf {
+    directory.with_extension("img")
 }
 
-fn remove_disk(folder: &Path) -> Result<()> {
-    if !folder.exists() {
+fn remove_disk(directory: &Path) -> Result<()> {
+    if !directory.exists() {
         return Ok(());
     }
-    if fs::metadata(folder)?.dev() != fs::metadata(folder.join(".."))?.dev() {
-        read_output(Command::new("umount").arg(folder))?;
+    if fs::metadata(directory)?.dev() != fs::metadata(directory.join(".."))?.dev() {
+        read_output(Command::new("umount").arg(directory))?;
     }
-    if image_path(folder).exists() {
-        fs::remove_file(image_path(folder))?;
+    if image_path(directory).exists() {
+        fs::remove_file(image_path(directory))?;
     }
-    Ok(fs::remove_dir(folder)?)
+    Ok(fs::remove_dir(directory)?)
 }

@@ -47,10 +47,10 @@ struct BenchOptions {
     /// Commas separate alternatives. The report goes to target/benchmarks
     #[arg(long, global = true, value_name = "TEXT")]
     only: Option<String>,
-    /// The folder for the data of the servers, on the disk to measure. If the default folder has no
-    /// journal, the servers use ext4 with a journal on a loop device in it
-    #[arg(long = "data", global = true, default_value_os_t = scratch_folder())]
-    data_folder: PathBuf,
+    /// The directory for the data of the servers, on the disk to measure. If the default directory
+    /// has no journal, the servers use ext4 with a journal on a loop device in it
+    #[arg(long = "data", global = true, default_value_os_t = scratch_directory())]
+    data_directory: PathBuf,
 }
 
 #[derive(Debug, Subcommand)]
@@ -80,7 +80,7 @@ enum BenchCommand {
 
 fn main() -> Result<()> {
     let mut options = BenchOptions::parse();
-    std::fs::create_dir_all(&options.data_folder)?;
+    std::fs::create_dir_all(&options.data_directory)?;
     let _disk = options.move_data_to_journal()?;
     // Servers and load generators inherit this limit.
     let mut open_files = getrlimit(Resource::Nofile);
@@ -111,8 +111,8 @@ fn measure_and_report(options: &BenchOptions) -> Result<()> {
 }
 
 impl BenchOptions {
-    /// Mounts a file system with a journal for the data, if the default folder has none. Syncs cost
-    /// less without a journal than they do in production.
+    /// Mounts a file system with a journal for the data, if the default directory has none. Syncs
+    /// cost less without a journal than they do in production.
     fn move_data_to_journal(&mut self) -> Result<Option<LoopDisk>> {
         let times_disk = !matches!(
             self.command,
@@ -122,13 +122,13 @@ impl BenchOptions {
                     | BenchCommand::RecipeAgent(_)
             )
         );
-        let is_default = self.data_folder == scratch_folder();
-        if !times_disk || !is_default || loop_disk::has_journal(&self.data_folder)? {
+        let is_default = self.data_directory == scratch_directory();
+        if !times_disk || !is_default || loop_disk::has_journal(&self.data_directory)? {
             return Ok(None);
         }
-        let disk = LoopDisk::mount(&self.data_folder, "data", JournaledFileSystem::Ext4);
+        let disk = LoopDisk::mount(&self.data_directory, "data", JournaledFileSystem::Ext4);
         let disk = disk.context("cannot mount ext4 with a journal: run as root, or pass --data")?;
-        disk.folder().clone_into(&mut self.data_folder);
+        disk.directory().clone_into(&mut self.data_directory);
         Ok(Some(disk))
     }
 
@@ -148,12 +148,12 @@ fn repository_root() -> &'static Path {
     root.expect("this crate is tests/benches")
 }
 
-/// The folder with Apache ZooKeeper and Curator.
-fn jars_folder() -> String {
-    zk_tests::other_jars_folder().unwrap_or_else(|| "/usr/share/java".to_owned())
+/// The directory with Apache ZooKeeper and Curator.
+fn jars_directory() -> String {
+    zk_tests::other_jars_directory().unwrap_or_else(|| "/usr/share/java".to_owned())
 }
 
-fn scratch_folder() -> PathBuf {
+fn scratch_directory() -> PathBuf {
     repository_root().join("target/benchmarks")
 }
 

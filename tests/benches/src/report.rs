@@ -16,7 +16,7 @@ use procfs::{CpuInfo, Current, Meminfo};
 use crate::deployment::{JAVA_OPTIONS_FOR_MEMORY, JAVA_OPTIONS_FOR_SPEED};
 use crate::loop_disk::describe_file_system;
 use crate::results::{BenchmarkResults, format_number, to_mib};
-use crate::{BenchOptions, chart, etcd, read_output, repository_root, scale, scratch_folder};
+use crate::{BenchOptions, chart, etcd, read_output, repository_root, scale, scratch_directory};
 
 const PAGE_TEMPLATE: &str = include_str!("report.md.in");
 const README_TEMPLATE: &str = "\
@@ -66,7 +66,7 @@ pub(crate) fn describe_machine(options: &BenchOptions) -> Result<String> {
         std::thread::available_parallelism()?,
         CpuInfo::current()?.model_name(0).unwrap_or("unknown model"),
         to_mib(Meminfo::current()?.mem_total) / 1024.0,
-        describe_file_system(&options.data_folder)?,
+        describe_file_system(&options.data_directory)?,
     ))
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn describe_commit() -> String {
 /// Debian installs each jar also as `NAME-VERSION.jar`.
 pub(crate) fn read_jar_version(name: &str) -> Result<String> {
     let prefix = format!("{name}-");
-    let version = fs::read_dir(crate::jars_folder())?.find_map(|entry| {
+    let version = fs::read_dir(crate::jars_directory())?.find_map(|entry| {
         let file = entry.ok()?.file_name().into_string().ok()?;
         let version = file.strip_prefix(&prefix)?.strip_suffix(".jar")?;
         Some(version.to_owned()).filter(|version| version.starts_with(char::is_numeric))
@@ -98,7 +98,7 @@ pub(crate) fn read_jar_version(name: &str) -> Result<String> {
 
 pub(crate) fn write_files(options: &BenchOptions, results: &BenchmarkResults) -> Result<()> {
     let root = if options.quick || options.only.is_some() {
-        scratch_folder()
+        scratch_directory()
     } else {
         repository_root().to_owned()
     };

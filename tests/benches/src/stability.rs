@@ -46,7 +46,7 @@ pub(crate) fn check_leader_stays(options: &BenchOptions, args: &StabilityOptions
     if args.stress == Stress::Delay {
         settings = settings.with_faulty_links();
     }
-    let settings = settings.for_benchmark(&options.data_folder, &[]);
+    let settings = settings.for_benchmark(&options.data_directory, &[]);
     let mut servers = Deployment::from(Ensemble::start(&settings));
     let (leader, first_epoch) = wait_for_leader_and_epoch(&mut servers.ensemble)?;
     if args.stress == Stress::Joins {
@@ -66,7 +66,7 @@ pub(crate) fn check_leader_stays(options: &BenchOptions, args: &StabilityOptions
 
     let end = Instant::now() + options.scale_seconds(args.seconds);
     match args.stress {
-        Stress::Neighbours => run_neighbours(ensemble.folder(), end)?,
+        Stress::Neighbours => run_neighbours(ensemble.directory(), end)?,
         Stress::Delay => vary_delays(&ensemble, end),
         Stress::Joins => repeat_joins(&mut ensemble, joiner, end),
     }
@@ -92,7 +92,7 @@ fn wait_for_leader_and_epoch(ensemble: &mut Ensemble) -> Result<(u8, u32)> {
     Ok((leader, status.zxid.epoch()))
 }
 
-fn run_neighbours(folder: &Path, end: Instant) -> Result<()> {
+fn run_neighbours(directory: &Path, end: Instant) -> Result<()> {
     thread::scope(|scope| {
         for _ in 0..BUSY_LOOPS {
             scope.spawn(|| {
@@ -103,7 +103,7 @@ fn run_neighbours(folder: &Path, end: Instant) -> Result<()> {
         }
         let mebibyte = vec![1; 1 << 20];
         while Instant::now() < end {
-            let mut file = tempfile::tempfile_in(folder)?;
+            let mut file = tempfile::tempfile_in(directory)?;
             for _ in 0..SYNCED_FILE_MIB {
                 file.write_all(&mebibyte)?;
             }

@@ -938,10 +938,10 @@ def read_only(client):
                 c("whoami")
             with w.raw("readonly-refused", "A client that does not allow read-only mode is closed.", connect=False) as wire:
                 wire.connect()
-            folder = GOLDEN / "fourletter" / "read-only"
-            folder.mkdir(parents=True, exist_ok=True)
+            directory = GOLDEN / "fourletter" / "read-only"
+            directory.mkdir(parents=True, exist_ok=True)
             for word in ("isro", "srvr", "ruok"):
-                (folder / f"{word}.txt").write_bytes(server.four(word))
+                (directory / f"{word}.txt").write_bytes(server.four(word))
 
 
 def local_sessions(client):

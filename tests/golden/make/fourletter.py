@@ -41,13 +41,13 @@ def populate(j, server):
     j("get", "s", "/app/node-1", "x")
 
 
-def take(folder, server):
-    folder.mkdir(parents=True)
+def take(directory, server):
+    directory.mkdir(parents=True)
     for word in WORDS:
-        (folder / f"{word}.txt").write_bytes(neutral(server.four(word)))
-    (folder / "stmk.txt").write_bytes(server.four(b"stmk" + struct.pack(">q", 306)))
-    (folder / "ruok-with-newline.txt").write_bytes(server.four("ruok\n"))
-    commands = folder / "admin"
+        (directory / f"{word}.txt").write_bytes(neutral(server.four(word)))
+    (directory / "stmk.txt").write_bytes(server.four(b"stmk" + struct.pack(">q", 306)))
+    (directory / "ruok-with-newline.txt").write_bytes(server.four("ruok\n"))
+    commands = directory / "admin"
     commands.mkdir()
     index = urllib.request.urlopen(f"http://127.0.0.1:{server.admin_port}/commands").read()
     (commands / "index.html").write_bytes(index)
@@ -62,14 +62,14 @@ def take(folder, server):
     with urllib.request.urlopen(f"http://127.0.0.1:{server.admin_port}/commands/ruok") as answer:
         (commands / "headers.txt").write_text(f"{answer.status}\n{answer.headers}")
     for word in RESETS:
-        (folder / f"{word}.txt").write_bytes(server.four(word))
-    (folder / "srvr-after-reset.txt").write_bytes(server.four("srvr"))
-    (folder / "cons-after-reset.txt").write_bytes(server.four("cons"))
+        (directory / f"{word}.txt").write_bytes(server.four(word))
+    (directory / "srvr-after-reset.txt").write_bytes(server.four("srvr"))
+    (directory / "cons-after-reset.txt").write_bytes(server.four("cons"))
 
 
 def main():
-    for folder in ("standalone", "leader", "not-in-whitelist", "not-serving", "empty"):
-        shutil.rmtree(OUT / folder, ignore_errors=True)
+    for directory in ("standalone", "leader", "not-in-whitelist", "not-serving", "empty"):
+        shutil.rmtree(OUT / directory, ignore_errors=True)
     with tempfile.TemporaryDirectory(prefix="zk-") as home:
         with java() as j, Server(f"{home}/data", admin=True) as server:
             wire = Raw(server.port, Recording("/dev/null", ""))
@@ -90,11 +90,11 @@ def main():
             take(OUT / "leader", server)
     with tempfile.TemporaryDirectory(prefix="zk-") as home:
         with Server(f"{home}/data", config={"4lw.commands.whitelist": "ruok, srvr"}) as server:
-            folder = OUT / "not-in-whitelist"
-            folder.mkdir()
+            directory = OUT / "not-in-whitelist"
+            directory.mkdir()
             for word in (*WORDS, *RESETS):
                 if word not in ("ruok", "srvr"):
-                    (folder / f"{word}.txt").write_bytes(server.four(word))
+                    (directory / f"{word}.txt").write_bytes(server.four(word))
             (OUT / "empty").mkdir()
             (OUT / "empty" / "srvr.txt").write_bytes(server.four("srvr"))
     with tempfile.TemporaryDirectory(prefix="zk-") as home:
@@ -104,10 +104,10 @@ def main():
         port = free_port()
         config = {f"server.{i}": f"127.0.0.1:{free_port()}:{free_port()}" for i in (1, 2, 3)}
         with Server(data, config=config | {"clientPort": str(port), "dynamicPort": str(port)}, serving=False) as server:
-            folder = OUT / "not-serving"
-            folder.mkdir()
+            directory = OUT / "not-serving"
+            directory.mkdir()
             for word in (*WORDS, *RESETS):
-                (folder / f"{word}.txt").write_bytes(neutral(server.four(word)))
+                (directory / f"{word}.txt").write_bytes(neutral(server.four(word)))
 
 
 if __name__ == "__main__":

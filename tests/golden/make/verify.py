@@ -57,19 +57,19 @@ def node_digest(node, owner):
         cversion, stat["aversion"], owner or stat["ephemeralOwner"]))
 
 
-def check_directory(folder):
+def check_directory(directory):
     found = {}
-    logs = sorted(folder.glob("version-2/log.*"), key=lambda log: int(log.name[4:], 16))
+    logs = sorted(directory.glob("version-2/log.*"), key=lambda log: int(log.name[4:], 16))
     for log in logs:
         for last in entries(log):
             kind = struct.unpack(">i", last[28:32])[0]
-            owners(kind, last[32:] if folder.name == "old-style" else last[32:-12], found)
-    nodes = json.loads((folder / "tree.json").read_text())
+            owners(kind, last[32:] if directory.name == "old-style" else last[32:-12], found)
+    nodes = json.loads((directory / "tree.json").read_text())
     total = sum(node_digest(node, found.get(node["path"])) for node in nodes)
     version, logged = struct.unpack(">iq", last[-12:])
-    if folder.name != "old-style":
-        assert (version, logged) == (2, total), (folder, version, logged, total)
-    print(folder.name, len(nodes), "nodes, digest", total)
+    if directory.name != "old-style":
+        assert (version, logged) == (2, total), (directory, version, logged, total)
+    print(directory.name, len(nodes), "nodes, digest", total)
 
 
 def password(session):
@@ -102,8 +102,8 @@ def check_streams(file):
 
 
 def main():
-    for folder in sorted((GOLDEN / "data").iterdir()):
-        check_directory(folder)
+    for directory in sorted((GOLDEN / "data").iterdir()):
+        check_directory(directory)
     recordings = list((GOLDEN / "client-port").glob("*.txt"))
     for file in recordings:
         check_recording(file)

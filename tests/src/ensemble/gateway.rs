@@ -35,12 +35,13 @@ struct AdminCredentials {
 }
 
 impl SecureGateways {
-    /// Each gateway leads to the secure port on its own IP address. `folder` has the files of the
-    /// administrator in `tls-and-sasl.md`.
-    pub(super) fn start(addresses: &[SocketAddr], folder: &Path) -> Self {
-        let key_store = StoreFile::new(folder.join("admin.crt")).key_file(folder.join("admin.key"));
-        let tls = TlsConfig::default().trust_store(folder.join("ca.pem"));
-        let password = std::fs::read_to_string(folder.join("admin.password"));
+    /// Each gateway leads to the secure port on its own IP address. `directory` has the files of
+    /// the administrator in `tls-and-sasl.md`.
+    pub(super) fn start(addresses: &[SocketAddr], directory: &Path) -> Self {
+        let key_store =
+            StoreFile::new(directory.join("admin.crt")).key_file(directory.join("admin.key"));
+        let tls = TlsConfig::default().trust_store(directory.join("ca.pem"));
+        let password = std::fs::read_to_string(directory.join("admin.password"));
         let credentials = Arc::new(AdminCredentials {
             tls: TlsContext::load(tls.key_store(key_store)).expect("the guide creates the stores"),
             login: ClientLogin::digest_md5("admin", password.expect("it has a password").trim()),

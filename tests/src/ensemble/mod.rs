@@ -57,7 +57,7 @@ pub struct EnsembleSettings {
     addressing: PeerAddressing,
     reconfigurable: bool,
     is_standalone: bool,
-    parent_folder: PathBuf,
+    parent_directory: PathBuf,
     benchmark_java_options: Option<Vec<String>>,
     program: Option<PathBuf>,
     launcher: Vec<String>,
@@ -87,7 +87,7 @@ impl EnsembleSettings {
             addressing: PeerAddressing::Direct,
             reconfigurable: false,
             is_standalone: false,
-            parent_folder: std::env::temp_dir(),
+            parent_directory: std::env::temp_dir(),
             benchmark_java_options: None,
             program: None,
             launcher: Vec::new(),
@@ -113,10 +113,10 @@ impl EnsembleSettings {
     }
 
     /// Replaces the settings that make tests quick by those of a production server: its ticks, its
-    /// preallocation of logs, and these options for Java. The data goes below `parent_folder`.
+    /// preallocation of logs, and these options for Java. The data goes below `parent_directory`.
     #[must_use]
-    pub fn for_benchmark(mut self, parent_folder: &Path, java_options: &[&str]) -> Self {
-        self.parent_folder = parent_folder.to_owned();
+    pub fn for_benchmark(mut self, parent_directory: &Path, java_options: &[&str]) -> Self {
+        self.parent_directory = parent_directory.to_owned();
         self.benchmark_java_options =
             Some(java_options.iter().map(|&option| option.into()).collect());
         self.lines.clear();
@@ -133,7 +133,7 @@ impl EnsembleSettings {
 
     /// Runs this build of our server, through a [launcher](ServerSettings::launcher).
     #[must_use]
-    pub fn with_program(mut self, program: &Path, launcher: Vec<String>) -> Self {
+    pub fn with_binary(mut self, program: &Path, launcher: Vec<String>) -> Self {
         (self.program, self.launcher) = (Some(program.to_owned()), launcher);
         self
     }
@@ -215,7 +215,7 @@ struct MemberProcess {
     is_paused: bool,
 }
 
-/// An ensemble. Dropping this kills its members. If the test has failed, their folders stay.
+/// An ensemble. Dropping this kills its members. If the test has failed, their directories stay.
 #[derive(Debug)]
 pub struct Ensemble {
     members: BTreeMap<u8, MemberProcess>,
@@ -223,31 +223,32 @@ pub struct Ensemble {
     names: Option<HostsFile>,
     gateways: Option<SecureGateways>,
     subnet: Subnet,
-    folder: TempDir,
+    directory: TempDir,
     is_standalone: bool,
 }
 
 impl Ensemble {
-    /// Creates the folders of the members, but starts no member.
+    /// Creates the directories of the members, but starts no member.
     ///
     /// # Panics
-    /// If a folder cannot be created.
+    /// If a directory cannot be created.
     #[must_use]
     pub fn new(settings: &EnsembleSettings) -> Self {
-        let folder = TempDir::new_in(&settings.parent_folder).expect("the folder is writable");
+        let directory =
+            TempDir::new_in(&settings.parent_directory).expect("the directory is writable");
         let subnet = Subnet::reserve();
         let sids: Vec<u8> = (1..).take(settings.members.len()).collect();
         let links = (settings.addressing == PeerAddressing::FaultyLinks)
             .then(|| FaultyLinks::start(&subnet, &sids));
         let names = (settings.addressing == PeerAddressing::HostsFile).then(|| {
             let addresses = sids.iter().map(|sid| (*sid, subnet.member_ip(*sid)));
-            HostsFile::new(folder.path(), addresses.collect())
+            HostsFile::new(directory.path(), addresses.collect())
         });
         let numbered = sids.iter().copied().zip(&settings.members);
         let members = numbered.map(|(sid, &(kind, role))| {
-            let data_dir = folder.path().join(format!("server{sid}"));
-            fs::create_dir(&data_dir).expect("the folder is ours");
-            fs::write(data_dir.join("myid"), format!("{sid}\n")).expect("the folder is ours");
+            let data_dir = directory.path().join(format!("server{sid}"));
+            fs::create_dir(&data_dir).expect("the directory is ours");
+            fs::write(data_dir.join("myid"), format!("{sid}\n")).expect("the directory is ours");
             let servers = server_lines(settings, &subnet, &sids, sid);
             let mut server = server_settings(settings, &data_dir, role, servers);
             if server
@@ -275,7 +276,7 @@ impl Ensemble {
             names,
             gateways: None,
             subnet,
-            folder,
+            directory,
             is_standalone: settings.is_standalone,
         }
     }
@@ -337,10 +338,10 @@ impl Ensemble {
         self.members.keys().map(|sid| self.address(*sid)).collect()
     }
 
-    /// A folder for more files of a test. It also contains the folders of the members.
+    /// A directory for more files of a test. It also contains the directories of the members.
     #[must_use]
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
     /// A member's `dataDir`.
@@ -393,7 +394,7 @@ impl Ensemble {
     /// Starts a stopped member as if its disk were full. Returns its exit code and its output.
     ///
     /// # Panics
-    /// If its program is missing.
+    /// If its binary is missing.
     #[must_use]
     pub fn run_with_full_disk(&self, sid: u8) -> (Option<i32>, String) {
         let member = self.member(sid);
@@ -492,10 +493,10 @@ impl Ensemble {
     /// # Panics
     /// If the member runs.
     pub fn wipe_data(&mut self, sid: u8) {
-        fs::remove_dir_all(self.stopped_member_data_dir(sid)).expect("the folder is ours");
+        fs::remove_dir_all(self.stopped_member_data_dir(sid)).expect("the directory is ours");
     }
 
-    /// Copies a stopped member's data into a folder.
+    /// Copies a stopped member's data into a directory.
     ///
     /// # Panics
     /// If the member runs.
@@ -515,7 +516,7 @@ impl Ensemble {
     fn stopped_member_data_dir(&self, sid: u8) -> PathBuf {
         let member = self.member(sid);
         assert!(member.process.is_none(), "member {sid} runs");
-        version_folder(&member.settings.data_dir)
+        version_directory(&member.settings.data_dir)
     }
 
     /// The answer of a member to `srvr`, if it serves.
@@ -722,10 +723,10 @@ impl Drop for Ensemble {
     fn drop(&mut self) {
         if std::thread::panicking() {
             println!(
-                "the members' folders stay in {}",
-                self.folder.path().display()
+                "the members' directories stay in {}",
+                self.directory.path().display()
             );
-            self.folder.disable_cleanup(true);
+            self.directory.disable_cleanup(true);
         }
     }
 }
@@ -794,9 +795,9 @@ fn server_line(
     format!("server.{sid}={host}:{quorum}:{election}:{role}{client}")
 }
 
-/// The folder of a member's logs and snapshots.
+/// The directory of a member's logs and snapshots.
 #[must_use]
-pub(crate) fn version_folder(data_dir: &Path) -> PathBuf {
+pub(crate) fn version_directory(data_dir: &Path) -> PathBuf {
     data_dir.join("version-2")
 }
 
@@ -806,18 +807,18 @@ pub(crate) fn version_folder(data_dir: &Path) -> PathBuf {
 /// If there are no epoch files.
 pub fn remove_epoch_files(data_dir: &Path) {
     for name in ["acceptedEpoch", "currentEpoch"] {
-        let file = version_folder(data_dir).join(name);
+        let file = version_directory(data_dir).join(name);
         fs::remove_file(file).expect("a member has epoch files");
     }
 }
 
-/// Copies the files of a folder into another one, and creates that if necessary.
+/// Copies the files of a directory into another one, and creates that if necessary.
 pub(crate) fn copy_files(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("the folder is ours");
+    fs::create_dir_all(to).expect("the directory is ours");
     for entry in fs::read_dir(from).expect("the member has data") {
-        let entry = entry.expect("the folder can be listed");
+        let entry = entry.expect("the directory can be listed");
         if entry.path().is_file() {
-            fs::copy(entry.path(), to.join(entry.file_name())).expect("the folder is ours");
+            fs::copy(entry.path(), to.join(entry.file_name())).expect("the directory is ours");
         }
     }
 }

@@ -17,8 +17,8 @@ pub(super) struct HostsFile {
 }
 
 impl HostsFile {
-    pub(super) fn new(folder: &Path, addresses: BTreeMap<u8, IpAddr>) -> Self {
-        let file = folder.join("hosts");
+    pub(super) fn new(directory: &Path, addresses: BTreeMap<u8, IpAddr>) -> Self {
+        let file = directory.join("hosts");
         let names = Self { file, addresses };
         names.write();
         names
@@ -43,7 +43,7 @@ impl HostsFile {
             let name = host_name(*sid);
             format!("::1 {name}\n{address} {name}\n")
         });
-        fs::write(&self.file, lines.collect::<String>()).expect("the folder is ours");
+        fs::write(&self.file, lines.collect::<String>()).expect("the directory is ours");
     }
 }
 

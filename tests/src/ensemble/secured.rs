@@ -70,7 +70,7 @@ impl Ensemble {
         let addresses = ensemble.sids().into_iter();
         let addresses = addresses.map(|sid| ensemble.subnet.gateway_address(sid));
         let addresses: Vec<_> = addresses.collect();
-        ensemble.gateways = Some(SecureGateways::start(&addresses, ensemble.folder()));
+        ensemble.gateways = Some(SecureGateways::start(&addresses, ensemble.directory()));
         ensemble
     }
 
@@ -87,7 +87,7 @@ impl Ensemble {
         ensemble
     }
 
-    /// Leaves the folder of a stopped member as the installation of the package does: with the
+    /// Leaves the directory of a stopped member as the installation of the package does: with the
     /// shipped `zoo.cfg`, and without an id. The file also has the settings of the test, except for
     /// the members and the whitelist. The harness no longer writes it.
     ///
@@ -98,16 +98,16 @@ impl Ensemble {
         assert!(member.process.is_none(), "member {sid} runs");
         let settings = &mut member.settings;
         settings.keeps_config_file = true;
-        let folder = &settings.data_dir;
-        let mut config = SHIPPED_CONFIG.replace("/var/lib/zk-server", &folder.to_string_lossy());
+        let directory = &settings.data_dir;
+        let mut config = SHIPPED_CONFIG.replace("/var/lib/zk-server", &directory.to_string_lossy());
         for line in &settings.lines {
             if !line.starts_with("server.") && !line.starts_with("4lw.") {
                 config.extend([line, "\n"]);
             }
         }
-        fs::remove_dir_all(folder).expect("the folder is ours");
-        fs::create_dir(folder).expect("the folder is ours");
-        fs::write(folder.join("zoo.cfg"), config).expect("the folder is ours");
+        fs::remove_dir_all(directory).expect("the directory is ours");
+        fs::create_dir(directory).expect("the directory is ours");
+        fs::write(directory.join("zoo.cfg"), config).expect("the directory is ours");
     }
 
     /// Apache's server has TLS only with Netty, and reads the JAAS file only from a flag.

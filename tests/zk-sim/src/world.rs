@@ -95,7 +95,7 @@ pub struct WorldReport {
     pub violation: Option<Violation>,
     /// The last lines of the trace. Empty unless [`WorldOptions::trace`] requests them.
     pub last_lines: Vec<String>,
-    /// The files of each server, below a folder for each. Empty unless [`WorldOptions::trace`]
+    /// The files of each server, below a directory for each. Empty unless [`WorldOptions::trace`]
     /// requests them.
     pub files: BTreeMap<PathBuf, Vec<u8>>,
     /// The virtual time that has passed.

@@ -94,10 +94,10 @@ mod tests {
 
     #[test]
     fn answers_have_the_bytes_that_apache_writes() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/fourletter");
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/fourletter");
         for name in ["connections", "dump", "ruok", "voting_view", "zabstate"] {
             let recorded =
-                fs::read_to_string(format!("{folder}/leader/admin/{name}.json")).unwrap();
+                fs::read_to_string(format!("{directory}/leader/admin/{name}.json")).unwrap();
             let answer: Value = serde_json::from_str(&recorded).unwrap();
             let lines = |text: &str| {
                 let mut lines: Vec<_> = text

@@ -19,8 +19,8 @@ pub(crate) fn entries() -> [(&'static str, String); 18] {
     let text = |value: &std::ffi::CStr| value.to_string_lossy().into_owned();
     let (name, home) = user_name_and_home()
         .unwrap_or_else(|| (NOT_AVAILABLE.to_owned(), NOT_AVAILABLE.to_owned()));
-    let folder = std::env::current_dir();
-    let folder = folder.map_or_else(
+    let directory = std::env::current_dir();
+    let directory = directory.map_or_else(
         |_| NOT_AVAILABLE.to_owned(),
         |dir| dir.display().to_string(),
     );
@@ -44,7 +44,7 @@ pub(crate) fn entries() -> [(&'static str, String); 18] {
         ("os.version", text(system.release())),
         ("user.name", name),
         ("user.home", home),
-        ("user.dir", folder),
+        ("user.dir", directory),
         ("os.memory.free", free),
         ("os.memory.max", total.clone()),
         ("os.memory.total", total),

@@ -1,4 +1,4 @@
-//! The program's log.
+//! The binary's log.
 //!
 //! ```text
 //! any thread ───── a line, or dropped ────> queue ──> log thread ──> standard error
@@ -27,7 +27,7 @@ use tracing_subscriber::prelude::*;
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// The memory that a waiting line needs in addition to its text.
 const LINE_OVERHEAD_BYTES: usize = 48;
-/// When the program ends, it gives up on a reader that takes no line for this time.
+/// When the binary ends, it gives up on a reader that takes no line for this time.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The target of audit lines, and the name of the only thread that may wait for the log.
 const AUDIT: &str = "audit";
@@ -43,7 +43,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// The program's log. [`LogWriter::finish`] ends it.
+/// The binary's log. [`LogWriter::finish`] ends it.
 #[derive(Debug, Clone)]
 pub struct LogWriter(Arc<LineQueue>);
 
@@ -166,7 +166,7 @@ struct QueueState {
     ordinary_bytes: usize,
     audit_bytes: usize,
     dropped_lines: usize,
-    /// How long a thread waits for the next written line. `None` until the program ends.
+    /// How long a thread waits for the next written line. `None` until the binary ends.
     stall_timeout: Option<Duration>,
     /// Whether this timeout has passed since the last written line.
     is_stalled: bool,

@@ -2,7 +2,7 @@
 
 pub(crate) mod audit;
 pub(crate) mod disk;
-#[cfg(feature = "program")]
+#[cfg(feature = "binary")]
 pub mod logging;
 pub(crate) mod probe;
 pub(crate) mod quota_log;

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use crate::limits::fair_mutex::FairMutex;
 use crate::limits::slots::SlotHolder;
 
-/// Each queue does one poll at a time, so it uses at most one processor. Addresses take turns.
+/// Each queue does one poll at a time, so it uses at most one CPU. Addresses take turns.
 #[derive(Debug, Default)]
 pub(crate) struct HandshakeWorker {
     /// The addresses of members. Behind many strangers, their connections would time out.

@@ -93,7 +93,7 @@ fn describe_replay_cache(variable: impl Fn(&str) -> Option<OsString>) -> Option<
     let error = access(&dir, Access::WRITE_OK | Access::EXEC_OK).err()?;
     Some(format!(
         "warning: Kerberos logins fail without a replay cache in {}: {error}: name a writable \
-         folder in KRB5RCACHEDIR",
+         directory in KRB5RCACHEDIR",
         dir.display()
     ))
 }
@@ -122,8 +122,8 @@ mod tests {
     #[test]
     fn an_unwritable_replay_cache_causes_a_warning() {
         let dir = tempfile::tempdir().unwrap();
-        for (folder, warns) in [(dir.path().to_owned(), false), (dir.path().join("a"), true)] {
-            let variable = |name: &str| (name == "KRB5RCACHEDIR").then(|| folder.clone().into());
+        for (directory, warns) in [(dir.path().to_owned(), false), (dir.path().join("a"), true)] {
+            let variable = |name: &str| (name == "KRB5RCACHEDIR").then(|| directory.clone().into());
             assert_eq!(describe_replay_cache(variable).is_some(), warns);
         }
     }

@@ -26,7 +26,7 @@ pub(crate) fn golden(name: &str) -> PathBuf {
         .join(name)
 }
 
-/// Blanks separate the lines, and `@` stands for the folder of the certificates.
+/// Blanks separate the lines, and `@` stands for the directory of the certificates.
 pub(crate) fn parse_config(dir: &Path, lines: &str) -> Config {
     let lines = lines
         .replace(' ', "\n")

@@ -16,11 +16,12 @@ pub(super) enum VolumeContent {
     Member,
     /// The files of a restore that has not ended.
     Restoring,
-    /// The snapshots and logs of a server of another chart, in the folders that this server uses.
+    /// The snapshots and logs of a server of another chart, in the directories that this server
+    /// uses.
     EarlierServer,
     /// Snapshots without logs. A start would lose the writes after the last snapshot.
     OnlySnapshots,
-    /// A file or folder with this path, which may contain data.
+    /// A file or directory with this path, which may contain data.
     Unknown(String),
 }
 
@@ -218,7 +219,7 @@ impl WaitReason {
                 former dataLogDir, or delete the claims of this pod if the other servers serve"
                 .to_owned(),
             Self::UnknownFile(path) => format!(
-                "{path} may contain data that the server would not read; mount the folder that \
+                "{path} may contain data that the server would not read; mount the directory that \
                  contains version-2, or delete the claims of this pod"
             ),
             Self::NoRestore => format!(

@@ -22,7 +22,7 @@ const BLANK_NAMES: [&str; 3] = ["lost+found", "conf", INITIALIZE_NAME];
 
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct PodFiles {
-    /// The folder of the ConfigMap
+    /// The directory of the ConfigMap
     #[arg(long, default_value = "/chart")]
     chart_dir: PathBuf,
     /// The dataDir

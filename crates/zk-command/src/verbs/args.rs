@@ -278,7 +278,7 @@ pub(crate) enum Verb {
         #[arg(default_value = "/")]
         path: String,
     },
-    /// Print the version of this program
+    /// Print the version of this binary
     Version,
     /// Print changes of a znode until you press Ctrl-C
     Watch {

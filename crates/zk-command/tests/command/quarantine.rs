@@ -8,7 +8,7 @@ use crate::{wait_for_output, zk_command};
 
 #[tokio::test]
 async fn a_copy_in_two_directories_is_listed_and_removed_as_a_whole() {
-    let (server, folder) = (
+    let (server, directory) = (
         TestServer::start().await.unwrap(),
         tempfile::tempdir().unwrap(),
     );
@@ -18,7 +18,7 @@ async fn a_copy_in_two_directories_is_listed_and_removed_as_a_whole() {
         "data/version-2/quarantine.7.corrupt/version-2/snapshot.0",
         "logs/version-2/quarantine.7.corrupt/version-2/log.1",
     ]
-    .map(|name| folder.path().join(name));
+    .map(|name| directory.path().join(name));
     for path in &files {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, "text").unwrap();
@@ -28,7 +28,7 @@ async fn a_copy_in_two_directories_is_listed_and_removed_as_a_whole() {
         wait_for_output(
             command
                 .args(line.split(' '))
-                .current_dir(&folder)
+                .current_dir(&directory)
                 .spawn()
                 .unwrap(),
         )

@@ -5,7 +5,7 @@ use zk_testkit::Ensemble;
 
 use super::*;
 
-/// `@` stands for the folder of the certificates.
+/// `@` stands for the directory of the certificates.
 fn expand(text: &str) -> String {
     text.replace('@', "../../tests/golden/tls/")
 }
@@ -92,8 +92,8 @@ async fn a_backup_needs_only_the_options_of_every_other_command() {
     });
     let ensemble = ensemble.start().await.unwrap();
     let server = ensemble[1].server().secure_addr().unwrap().to_string();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("backup");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("backup");
     let backup = ["backup", file.to_str().unwrap()];
     for (user, args, code, message) in [
         ("admin", &["create", "/a", "x", "digest:a:b:r"][..], 0, ""),
@@ -144,8 +144,8 @@ async fn a_login_from_a_file_or_a_variable_matches_the_printed_digest() {
 #[tokio::test]
 async fn zk_with_tls_settings_never_logs_in_without_tls() {
     let server = TestServer::start().await.unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("backup");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("backup");
     for (variable, value, code) in [
         ("ZK_TLS_CA", "@ca.pem", 3),
         (

@@ -1,5 +1,5 @@
 //! Gives each voter its own times for snapshots, so that a quorum always has its disks and
-//! processors free for the log.
+//! CPUs free for the log.
 //!
 //! ```text
 //! time   ├─ slot of rank 0 ─┼─ slot of rank 1 ─┼─ slot of rank 2 ─┼─ slot of rank 0 ─ …

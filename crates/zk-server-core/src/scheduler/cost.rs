@@ -8,7 +8,7 @@ use crate::tree::{NodeRef, Tree};
 
 /// Bytes that one step copies or checksums.
 pub(crate) const BYTES_PER_STEP: usize = 128;
-/// Steps for an item that is rarely in the processor's caches: a znode, a name, a watcher, an event
+/// Steps for an item that is rarely in the CPU's caches: a znode, a name, a watcher, an event
 /// or a new entry of an ACL.
 pub(crate) const ITEM_STEPS: usize = 8;
 /// Steps for preparing or applying one change, or for setting one watch.

@@ -31,12 +31,12 @@ pub(crate) struct ChildIndex {
     shards: Box<[Arc<HashTable<u32>>]>,
 }
 
-/// Nodes that are added to a [`ChildIndex`] together. The processor then loads each shard once, and
+/// Nodes that are added to a [`ChildIndex`] together. The CPU then loads each shard once, and
 /// no shard has to grow step by step.
 #[derive(Debug)]
 pub(super) struct UnindexedNodes {
-    /// The nodes that are not in `by_shard` yet. Distributing one node misses the processor's
-    /// caches. In a short loop, the processor waits for many such misses at once.
+    /// The nodes that are not in `by_shard` yet. Distributing one node misses the CPU's
+    /// caches. In a short loop, the CPU waits for many such misses at once.
     undistributed: Vec<(ChildHash, u32)>,
     /// For each shard, the [`ChildHash::in_shard`] and the number of each node.
     by_shard: Vec<Vec<(u32, u32)>>,

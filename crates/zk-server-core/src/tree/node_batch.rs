@@ -9,7 +9,7 @@ use zk_proto::SnapshotNode;
 use super::node::NodeRecord;
 use super::split_path;
 
-/// A batch of this size still fits into the processor's cache.
+/// A batch of this size still fits into the CPU's cache.
 const NODES_MAX: usize = 1_024;
 const PATH_BYTES_MAX: usize = 128 << 10;
 

@@ -69,8 +69,8 @@ fn the_compatibility_page_shows_the_other_keys() {
 }
 
 fn page_path(name: &str) -> PathBuf {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operators");
-    folder.join(name)
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operators");
+    directory.join(name)
 }
 
 fn check_page(path: &Path, expected: &str) {

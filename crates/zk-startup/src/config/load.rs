@@ -104,16 +104,16 @@ impl Config {
     }
 }
 
-/// Returns the absolute path of the file, with the links in its folder resolved. If the file itself
-/// is a link, the link stays in the path, because a new file may replace it.
+/// Returns the absolute path of the file, with the links in its directory resolved. If the file
+/// itself is a link, the link stays in the path, because a new file may replace it.
 fn absolute_path(path: &Path) -> Result<PathBuf, ConfigError> {
     let parent = path.parent().filter(|parent| *parent != Path::new(""));
-    let folder = std::fs::canonicalize(parent.unwrap_or(Path::new(".")));
-    let folder = folder.map_err(|source| ConfigError::Read {
+    let directory = std::fs::canonicalize(parent.unwrap_or(Path::new(".")));
+    let directory = directory.map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,
     })?;
-    Ok(folder.join(path.file_name().unwrap_or_default()))
+    Ok(directory.join(path.file_name().unwrap_or_default()))
 }
 
 /// The settings of [`Config::dev`] that differ from the defaults.

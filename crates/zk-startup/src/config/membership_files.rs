@@ -206,7 +206,7 @@ impl MembershipFiles {
         };
         Ok(atomic::replace_with_mode_of(
             &*self.file_system,
-            self.folder(),
+            self.directory(),
             named,
             content,
             &self.path,
@@ -215,12 +215,12 @@ impl MembershipFiles {
 
     fn remove(&self, path: &Path) -> Result<(), MembershipFileError> {
         if atomic::remove_if_exists(&*self.file_system, path)? {
-            atomic::sync_dir(&*self.file_system, self.folder())?;
+            atomic::sync_dir(&*self.file_system, self.directory())?;
         }
         Ok(())
     }
 
-    fn folder(&self) -> &Path {
+    fn directory(&self) -> &Path {
         self.path.parent().unwrap_or(Path::new("/"))
     }
 

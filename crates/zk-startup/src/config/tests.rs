@@ -260,15 +260,15 @@ fn a_jvm_bound_to_ipv4_listens_on_ipv4() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the file is what is tested")]
 fn load_reads_the_file_and_myid() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("zoo.cfg");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("zoo.cfg");
     let load_file = || Config::load(&path, &[], &[]);
     let error = load_file().unwrap_err();
     assert!(matches!(error, ConfigError::Read { .. }), "{error}");
-    let text = format!("dataDir={}\nclientPort=2181", folder.path().display());
+    let text = format!("dataDir={}\nclientPort=2181", directory.path().display());
     std::fs::write(&path, text).unwrap();
     assert_eq!(load_file().unwrap().config.my_id, None);
-    std::fs::write(folder.path().join("myid"), "3\n").unwrap();
+    std::fs::write(directory.path().join("myid"), "3\n").unwrap();
     assert_eq!(load_file().unwrap().config.my_id, Some(ServerId(3)));
 }
 

@@ -52,8 +52,13 @@ fn a_directory_is_locked_until_all_handles_are_dropped() {
 
 #[test]
 fn a_real_directory_is_locked_by_one_storage() {
-    let folder = tempfile::tempdir().unwrap();
-    let open = || Storage::open(Arc::new(RealFileSystem), StorageConfig::new(folder.path()));
+    let directory = tempfile::tempdir().unwrap();
+    let open = || {
+        Storage::open(
+            Arc::new(RealFileSystem),
+            StorageConfig::new(directory.path()),
+        )
+    };
     let first = open().unwrap();
     assert!(matches!(open().unwrap_err(), OpenError::Locked { .. }));
     drop(first);
@@ -214,8 +219,8 @@ fn unknown_files_are_ignored() {
 
 #[test]
 fn the_id_at_a_path_is_the_id_of_the_open_file_until_the_file_is_replaced() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("log.1");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("log.1");
     let id_at_path = || RealFileSystem.file_id_at(&path).unwrap();
     let create = || RealFileSystem.open(&path, OpenMode::CreateNew).unwrap();
     let file = create();
@@ -230,8 +235,8 @@ fn the_id_at_a_path_is_the_id_of_the_open_file_until_the_file_is_replaced() {
 
 #[test]
 fn a_history_survives_a_restart_on_the_real_file_system() {
-    let folder = tempfile::tempdir().unwrap();
-    let config = StorageConfig::new(folder.path().join("not/yet/there"));
+    let directory = tempfile::tempdir().unwrap();
+    let config = StorageConfig::new(directory.path().join("not/yet/there"));
     let open = || StorageServer::on_real_disk(config.clone());
     let mut server = open();
     server.state = TestState::sample();
@@ -254,8 +259,8 @@ fn a_history_survives_a_restart_on_the_real_file_system() {
 
 #[test]
 fn a_history_is_truncated_and_replaced_on_the_real_file_system() {
-    let folder = tempfile::tempdir().unwrap();
-    let open = || StorageServer::on_real_disk(StorageConfig::new(folder.path()));
+    let directory = tempfile::tempdir().unwrap();
+    let open = || StorageServer::on_real_disk(StorageConfig::new(directory.path()));
     let mut server = open();
     server.state = TestState::sample();
     server.write_snapshot();

@@ -431,10 +431,10 @@ fn a_diff_is_not_sent_from_a_later_history() {
 
 fn the_history_is_readable_while_the_log_is_written_and_purged(stride: i64) {
     const TXN_COUNT: i64 = 3000;
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let config = StorageConfig {
         pre_alloc_bytes: 1 << 16,
-        ..StorageConfig::new(folder.path())
+        ..StorageConfig::new(directory.path())
     };
     let mut server = StorageServer::on_real_disk(config);
     server.state = TestState::sample();

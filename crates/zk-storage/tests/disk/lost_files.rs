@@ -1,4 +1,4 @@
-//! Another program cuts or deletes files while the server runs. The server must notice it.
+//! Another process cuts or deletes files while the server runs. The server must notice it.
 
 use zk_proto::Zxid;
 use zk_storage::{FinalState, LogError, QuarantineKind};

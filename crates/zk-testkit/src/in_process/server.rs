@@ -38,9 +38,9 @@ pub enum Error {
     Leak(String),
 }
 
-/// A standalone server with data in a temporary folder. Dropping it deletes the folder. Its tick is
-/// short, so that sessions can expire within tenths of a second. It does not sync its log, so the
-/// data survives a restart but not a power cut.
+/// A standalone server with data in a temporary directory. Dropping it deletes the directory. Its
+/// tick is short, so that sessions can expire within tenths of a second. It does not sync its log,
+/// so the data survives a restart but not a power cut.
 ///
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {

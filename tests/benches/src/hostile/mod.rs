@@ -23,7 +23,7 @@ const ATTACKER_THREADS: u32 = 4;
 /// Real attackers run on other machines, so they must not take CPU time from the server here.
 const ATTACKER_NICENESS: i32 = 19;
 /// After each round, an attacker pauses for this multiple of the round's duration. The host of a
-/// virtual machine withholds processors that are always busy, which would count as latency.
+/// virtual machine withholds CPUs that are always busy, which would count as latency.
 const ATTACKER_PAUSE_FACTOR: u32 = 2;
 
 pub(crate) fn print_attack_table(

@@ -26,7 +26,7 @@ const RECIPES: &str =
 
 pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults) -> Result<()> {
     let agents = repository_root().join("tests/benches/agents");
-    let jars = format!("{}/*", crate::jars_folder());
+    let jars = format!("{}/*", crate::jars_directory());
     let classes = compile_java(&agents.join("CuratorRecipes.java"), &jars);
     let class_path = format!("{}:{jars}", classes.path().display());
     let curator = ["java", "-cp", &class_path, "CuratorRecipes"].map(PathBuf::from);

@@ -17,7 +17,7 @@ use crate::report::{
     MISSING_VALUE, describe_commit, describe_machine, replace_placeholders, replace_section,
 };
 use crate::results::{BenchmarkResults, format_number};
-use crate::{BenchOptions, repository_root, scratch_folder};
+use crate::{BenchOptions, repository_root, scratch_directory};
 
 const TEMPLATE: &str = include_str!("report.md.in");
 const RECORD_FILE: &str = "tests/benches/scale.json";
@@ -60,8 +60,11 @@ pub(super) fn write_files(
         let text = replace_section(&page, "scale", &record.render_section())?;
         (page, text)
     } else {
-        fs::create_dir_all(scratch_folder())?;
-        (scratch_folder().join("scale.md"), measured.render_section())
+        fs::create_dir_all(scratch_directory())?;
+        (
+            scratch_directory().join("scale.md"),
+            measured.render_section(),
+        )
     };
     fs::write(&page, text)?;
     println!("wrote {}", page.display());

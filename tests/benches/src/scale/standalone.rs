@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use procfs::process::Process;
-use zk_tests::{ServerKind, program_path};
+use zk_tests::{ServerKind, binary_path};
 
 use super::TreeSubject;
 use crate::deployment::Deployment;
@@ -44,20 +44,20 @@ pub(super) fn measure_backup(
     server: &mut Deployment,
     results: &mut BenchmarkResults,
 ) -> Result<()> {
-    let file = server.ensemble.folder().join("backup");
+    let file = server.ensemble.directory().join("backup");
     let process = server.ensemble.process(1);
     let mib_before = server.resident_mib()?;
     // This resets the peak to the present memory (proc_pid_clear_refs(5)).
     std::fs::write(format!("/proc/{}/clear_refs", process.pid()), "5")?;
 
-    let mut download = Command::new(program_path("zk"));
+    let mut download = Command::new(binary_path("zk"));
     download.args(["--server", &server.connect_string()]);
     download.env("ZK_AUTH", "digest:super:golden");
     measure_command("download", download.arg("backup").arg(&file), results)?;
     let added_mib = to_mib(process.peak_memory_bytes()) - mib_before;
     results.record_value("server_mib", added_mib.max(0.0));
 
-    let mut verify = Command::new(program_path("zk"));
+    let mut verify = Command::new(binary_path("zk"));
     verify.args(["backup", "--verify"]).arg(&file);
     measure_command("verify", &mut verify, results)?;
     Ok(std::fs::remove_file(file)?)

@@ -60,9 +60,9 @@ impl GeneratedTree {
     /// Writes and syncs a snapshot, and returns its length. Each server needs its own file, because
     /// servers overwrite and shorten their files.
     pub(super) fn write_snapshot(self, data_dir: &Path) -> Result<u64> {
-        let folder = data_dir.join("version-2");
-        fs::create_dir_all(&folder)?;
-        let mut file = File::create(folder.join(format!("snapshot.{:x}", SNAPSHOT_ZXID.0)))?;
+        let directory = data_dir.join("version-2");
+        fs::create_dir_all(&directory)?;
+        let mut file = File::create(directory.join(format!("snapshot.{:x}", SNAPSHOT_ZXID.0)))?;
         let trailer = SnapshotTrailer {
             digest: Some((SNAPSHOT_ZXID, self.digest())),
             last_zxid: Some(SNAPSHOT_ZXID),

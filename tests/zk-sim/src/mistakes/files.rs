@@ -49,8 +49,8 @@ impl FileKind {
 
     /// `None` for the lock and for quarantined copies, which no start reads.
     fn of(path: &Path) -> Option<Self> {
-        let folder = path.parent()?.to_str()?;
-        match (folder, file_kind(path)) {
+        let directory = path.parent()?.to_str()?;
+        match (directory, file_kind(path)) {
             (CONFIG_DIR, _) if file_name(path) == CONFIG_FILE => Some(Self::Config),
             (CONFIG_DIR, _) => Some(Self::DynamicConfig),
             (DATA_DIR, "myid") => Some(Self::MyId),

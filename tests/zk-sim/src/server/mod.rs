@@ -104,12 +104,12 @@ impl SimServer {
         self.process.as_ref().map(|process| &process.core)
     }
 
-    /// The files on its disk, below a folder for this server.
+    /// The files on its disk, below a directory for this server.
     pub(crate) fn files(&self) -> impl Iterator<Item = (PathBuf, Vec<u8>)> + '_ {
-        let folder = PathBuf::from(format!("server-{}", self.id));
+        let directory = PathBuf::from(format!("server-{}", self.id));
         self.disk.paths().into_iter().filter_map(move |path| {
             let content = self.disk.content(&path)?;
-            Some((folder.join(path.strip_prefix("/").ok()?), content))
+            Some((directory.join(path.strip_prefix("/").ok()?), content))
         })
     }
 

@@ -22,7 +22,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         Counter,
         Computed(|view| Some(view.process.cpu_seconds.unwrap_or_default().into())),
     )
-    .help("processor time in seconds"),
+    .help("CPU time in seconds"),
     gauge("process_start_time_seconds", |view| {
         Some(view.process.started_seconds?.into())
     })

@@ -158,7 +158,7 @@ pub(super) fn check_lag(examination: &EnsembleExamination, outcome: &mut CheckOu
     for server in survey.writable_servers() {
         if let Some(zxid) = server.zxid().filter(|&zxid| zxid < newest) {
             let found = format!("it lags: it is at zxid {zxid}, and another had {newest} before");
-            let advice = "Its clients read old data. Check its disk, its processor time and its \
+            let advice = "Its clients read old data. Check its disk, its CPU time and its \
                           network to the leader.";
             outcome.add_at(server, Problem, &found, advice);
         }

@@ -17,8 +17,8 @@ fn only_the_first_line_of_the_secret_counts() {
 
 #[test]
 fn only_the_owner_can_read_the_login() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("login");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("login");
     write_login(&path, "super:a b").unwrap();
     assert_eq!(fs::read_to_string(&path).unwrap(), "digest:super:a b\n");
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);

@@ -15,7 +15,7 @@ const STATIC_CONFIG: &str = "\
                       clientPortListenBacklog=7\ninitLimit=10\nsyncLimit=5\n\
                       reconfigEnabled=true\n";
 
-/// The folder of a server. It contains `zoo.cfg`.
+/// The directory of a server. It contains `zoo.cfg`.
 struct ConfigDir(tempfile::TempDir);
 
 impl ConfigDir {
@@ -28,8 +28,8 @@ impl ConfigDir {
     }
 
     fn path(&self, suffix: &str) -> PathBuf {
-        let folder = std::fs::canonicalize(self.0.path()).unwrap();
-        folder.join(format!("zoo.cfg{suffix}"))
+        let directory = std::fs::canonicalize(self.0.path()).unwrap();
+        directory.join(format!("zoo.cfg{suffix}"))
     }
 
     fn read_text(&self, suffix: &str) -> Option<String> {
@@ -263,14 +263,14 @@ fn a_failed_write_is_an_error() {
         matches!(gone, MembershipFileError::FileMissing { .. }),
         "{gone}"
     );
-    let folder = home.0.path().to_owned();
+    let directory = home.0.path().to_owned();
     drop(home);
     let failed = files
         .save(&three_servers(0), Some(&three_servers(9)))
         .unwrap_err();
     assert!(
         matches!(failed, MembershipFileError::Io(_)),
-        "{failed} in {folder:?}"
+        "{failed} in {directory:?}"
     );
 }
 

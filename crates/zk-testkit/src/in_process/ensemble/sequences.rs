@@ -43,9 +43,9 @@ pub(super) fn write_sequence_txn_log(
         };
         encode_entry(&record.to_bytes(), &mut log);
     }
-    let folder = data_dir.join("version-2");
-    fs::create_dir_all(&folder)?;
-    fs::write(folder.join("log.1"), log)
+    let directory = data_dir.join("version-2");
+    fs::create_dir_all(&directory)?;
+    fs::write(directory.join("log.1"), log)
 }
 
 fn path_and_ancestors(path: &str) -> impl Iterator<Item = &str> {

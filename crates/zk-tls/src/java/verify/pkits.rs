@@ -106,9 +106,9 @@ const LIMITS: &[(&str, &[&str])] = &[
 #[test]
 #[ignore = "needs cryptography_vectors: cargo xtask test interop"]
 fn no_invalid_chain_is_accepted_and_each_refused_valid_chain_is_listed() {
-    let folder = find_data();
-    let anchor = fs::read(folder.join("certs/TrustAnchorRootCertificate.crt")).unwrap();
-    let files: Vec<_> = fs::read_dir(folder.join("smime")).unwrap().collect();
+    let directory = find_data();
+    let anchor = fs::read(directory.join("certs/TrustAnchorRootCertificate.crt")).unwrap();
+    let files: Vec<_> = fs::read_dir(directory.join("smime")).unwrap().collect();
     assert_eq!(files.len(), CASES);
     let mut failures = Vec::new();
     for file in files {

@@ -240,8 +240,8 @@ async fn a_development_server_keeps_its_data_after_a_restart() {
 #[test]
 fn a_development_server_warns_about_data_that_it_does_not_serve() {
     let dir = tempdir().unwrap();
-    for folder in ["version-2", "1/version-2"] {
-        std::fs::create_dir_all(dir.path().join(folder)).unwrap();
+    for directory in ["version-2", "1/version-2"] {
+        std::fs::create_dir_all(dir.path().join(directory)).unwrap();
     }
     let log = dir.path().join("log");
     let child = server_command()
