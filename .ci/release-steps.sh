@@ -130,8 +130,8 @@ check_model() {
     cargo run --quiet --locked --release --package zk-model-check
 }
 
-check_planted_bugs() {
-    run_suite planted
+check_injected_bugs() {
+    run_suite injected
 }
 
 check_new_seeds() {

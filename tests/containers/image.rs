@@ -271,8 +271,8 @@ async fn root_follows_no_link_and_runs_no_file_of_the_servers_user() {
         .unwrap();
     let script = "gosu zookeeper sh -c 'echo \"id -u >>/tmp/users\" >/conf/java.env'
         for command in alive status stop; do zkServer.sh $command >/dev/null; done
-        zkCleanup.sh >/dev/null; ln -sf /etc/planted /data/myid; /docker-entrypoint.sh
-        sort -u /tmp/users; stat -c %U /docker-entrypoint.sh; test ! -e /etc/planted";
+        zkCleanup.sh >/dev/null; ln -sf /etc/injected /data/myid; /docker-entrypoint.sh
+        sort -u /tmp/users; stat -c %U /docker-entrypoint.sh; test ! -e /etc/injected";
     assert_eq!(exec_script(&server, script).await, "1000\nroot");
 }
 

@@ -13,7 +13,7 @@ use crate::tools::{self, KERBEROS_HEADERS, NEXTEST, STRACE};
 
 /// One run of the simulator or of a long test.
 struct Campaign {
-    /// The number of worlds, kills or faults in one run.
+    /// The number of simulations, kills or faults in one run.
     size: u64,
     unit: &'static str,
     runner: CampaignRunner,
@@ -34,12 +34,12 @@ const CAMPAIGNS: [Campaign; 5] = [
     },
     Campaign {
         size: 200,
-        unit: "worlds with recipes",
+        unit: "simulations with recipes",
         runner: CampaignRunner::Simulator(&["--recipes"]),
     },
     Campaign {
         size: 200,
-        unit: "worlds",
+        unit: "simulations",
         runner: CampaignRunner::Simulator(&[]),
     },
     Campaign {

@@ -22,12 +22,12 @@ pub(crate) enum Suite {
     E2e,
     /// Apache ZooKeeper's server and tools, Curator, kazoo, a browser and NIST's certificates.
     Interop,
-    /// Hundreds of simulated worlds with fixed seeds, and the conformance suite of the recipes.
+    /// Hundreds of simulations with fixed seeds, and the conformance suite of the recipes.
     Sim,
     /// A fault at each possible point of storage, and the model check.
     Sweeps,
-    /// The bugs that are planted in the simulator. Its checks must find each of them.
-    Planted,
+    /// The bugs that are injected in the simulator. Its checks must find each of them.
+    Injected,
     /// The image, and ensembles in containers, with a development build of the binaries.
     Containers,
     /// The image in target/dist.
@@ -96,7 +96,7 @@ impl Suite {
                 BROWSER,
                 PKITS,
             ],
-            Self::Slow | Self::Sim | Self::Sweeps | Self::Planted => &[NEXTEST],
+            Self::Slow | Self::Sim | Self::Sweeps | Self::Injected => &[NEXTEST],
             Self::Containers => &[NEXTEST, DOCKER, JQ, APACHE],
             Self::Image => &[NEXTEST, DOCKER, RELEASE_FILES],
             Self::Package => &[NEXTEST, DOCKER, MMDEBSTRAP, RELEASE_FILES],

@@ -1,4 +1,4 @@
-//! The state that all parts of the world share: time, network, random numbers and checks.
+//! The state that all parts of the simulation share: time, network, random numbers and checks.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use crate::check::InvariantChecker;
 use crate::net::{
     ConnEvent, ConnNumber, ConnPurpose, ConnSide, MachineIndex, NetContext, SimNetwork,
 };
-use crate::plan::WorldPlan;
+use crate::plan::SimulationPlan;
 use crate::random::Random;
 use crate::schedule::{EventSchedule, ServerIndex, SimEvent, SimTime};
 use crate::trace::Trace;
 
 #[derive(Debug)]
 pub(crate) struct SimContext {
-    pub(crate) plan: WorldPlan,
+    pub(crate) plan: SimulationPlan,
     pub(crate) now: SimTime,
     pub(crate) random: Random,
     pub(crate) schedule: EventSchedule,
@@ -31,7 +31,7 @@ impl SimContext {
         self.schedule.add(self.now + wait, event);
     }
 
-    pub(crate) fn trace_world(&mut self, line: impl FnOnce() -> String) {
+    pub(crate) fn trace_simulation(&mut self, line: impl FnOnce() -> String) {
         self.trace.add_line(self.now, None, line);
     }
 
@@ -86,8 +86,8 @@ impl SimContext {
         net.break_connection(&mut net_ctx, conn);
     }
 
-    /// A leader has reached a critical moment with these links. In some worlds they often break
-    /// then.
+    /// A leader has reached a critical moment with these links. In some simulations they often
+    /// break then.
     pub(crate) fn maybe_break_links(&mut self, links: impl IntoIterator<Item = ConnNumber>) {
         if self.random.chance(self.plan.faults.break_links_per_mille) {
             for link in links {

@@ -1,8 +1,8 @@
 //! Measures how long elections take on a fast network, in virtual time.
 //!
-//! Random worlds show that elections are safe, and that they end within many ticks. They cannot
-//! show that an election needs no timeout, because their networks are slow at times. So these
-//! worlds follow a script. All checks of a world apply to them too.
+//! Random simulations show that elections are safe, and that they end within many ticks. They
+//! cannot show that an election needs no timeout, because their networks are slow at times. So
+//! these simulations follow a script. All checks of a simulation apply to them too.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,10 +12,10 @@ use zk_server_core::quorum::Membership;
 use crate::check::Violation;
 use crate::check::canaries::CanaryZnode;
 use crate::incidents::StageResult;
-use crate::plan::WorldPlan;
+use crate::plan::SimulationPlan;
 use crate::schedule::{ServerIndex, SimEvent};
 use crate::server::{CrashKind, is_leading};
-use crate::world::World;
+use crate::simulation::Simulation;
 
 const FAULT_COUNT: usize = 20;
 
@@ -34,51 +34,55 @@ pub struct ElectionTimes {
     pub after_restart_of_all: Duration,
 }
 
-/// Runs the script in the world of a seed. The seed also chooses the membership.
+/// Runs the script in the simulation of a seed. The seed also chooses the membership.
 ///
 /// # Errors
 /// The first violation of a check. An observer or a server of weight zero that leads is one.
 pub fn measure_elections(seed: u64) -> Result<ElectionTimes, Violation> {
-    let mut world = World::scripted(draw_plan(seed));
-    let all: BTreeSet<_> = world.servers.iter().map(|server| server.index).collect();
+    let mut simulation = Simulation::scripted(draw_plan(seed));
+    let all: BTreeSet<_> = simulation
+        .servers
+        .iter()
+        .map(|server| server.index)
+        .collect();
 
-    world.start_all();
-    let after_first_start = world.time_election()?;
-    world.write_canary(CanaryZnode::FIRST)?;
+    simulation.start_all();
+    let after_first_start = simulation.time_election()?;
+    simulation.write_canary(CanaryZnode::FIRST)?;
 
     let mut after_restart = Duration::ZERO;
     for &server in &all {
-        world.kill_process(server);
-        world.time_election()?;
-        let away = world.ctx.random.below(5_000);
-        world.run_for(Duration::from_millis(away))?;
-        world.start_all();
-        after_restart = after_restart.max(world.time_election()?);
+        simulation.kill_process(server);
+        simulation.time_election()?;
+        let away = simulation.ctx.random.below(5_000);
+        simulation.run_for(Duration::from_millis(away))?;
+        simulation.start_all();
+        after_restart = after_restart.max(simulation.time_election()?);
     }
 
-    world.run_for(Duration::from_secs(1))?;
-    let leader = world.leader().expect("the election has ended");
-    let leader = world.server_mut(leader).index;
-    world.kill_process(leader);
-    let after_leader_crash = world.time_election()?;
+    simulation.run_for(Duration::from_secs(1))?;
+    let leader = simulation.leader().expect("the election has ended");
+    let leader = simulation.server_mut(leader).index;
+    simulation.kill_process(leader);
+    let after_leader_crash = simulation.time_election()?;
 
     // The former leader is still down, so it lacks this write and the new epoch.
-    world.write_canary(CanaryZnode::SECOND)?;
+    simulation.write_canary(CanaryZnode::SECOND)?;
     for &server in &all {
-        world.kill_process(server);
+        simulation.kill_process(server);
     }
-    world.start_all();
-    let after_restart_of_all = world.time_election()?;
+    simulation.start_all();
+    let after_restart_of_all = simulation.time_election()?;
 
     for _ in 0..FAULT_COUNT {
-        world.disturb_election();
-        let pause = world.ctx.random.below(1_500);
-        world.run_election_for(Duration::from_millis(pause))?;
+        simulation.disturb_election();
+        let pause = simulation.ctx.random.below(1_500);
+        simulation.run_election_for(Duration::from_millis(pause))?;
     }
-    world.unblock_all_routes();
-    world.start_all();
-    let after_faults = world.time_election()?;
-    world.check_full_recovery()?;
+    simulation.unblock_all_routes();
+    simulation.start_all();
+    let after_faults = simulation.time_election()?;
+    simulation.check_full_recovery()?;
 
     Ok(ElectionTimes {
         after_first_start,
@@ -90,8 +94,8 @@ pub fn measure_elections(seed: u64) -> Result<ElectionTimes, Violation> {
 }
 
 /// Three to seven voters, some with observers, groups or a weight of zero.
-fn draw_plan(seed: u64) -> WorldPlan {
-    let mut plan = WorldPlan::small(seed, 1);
+fn draw_plan(seed: u64) -> SimulationPlan {
+    let mut plan = SimulationPlan::small(seed, 1);
     (plan.voters, plan.observers, plan.groups) = match seed % 7 {
         0 => (3, 0, Vec::new()),
         1 => (3, 1, Vec::new()),
@@ -114,7 +118,7 @@ fn draw_plan(seed: u64) -> WorldPlan {
     plan
 }
 
-impl World {
+impl Simulation {
     /// Runs until all running servers serve under one leader. Returns how long that took.
     fn time_election(&mut self) -> StageResult<Duration> {
         let start = self.ctx.now;

@@ -1,8 +1,8 @@
 //! Checks the promises about time in ADR 25, with the settings that we ship (check C10).
 //!
-//! Random worlds check that clients stay correct during elections. They cannot check times,
-//! because their faults overlap. So these worlds follow a script, with one fault at a time. Their
-//! clocks run at different speeds, and all checks of a world apply to them too.
+//! Random simulations check that clients stay correct during elections. They cannot check times,
+//! because their faults overlap. So these simulations follow a script, with one fault at a time.
+//! Their clocks run at different speeds, and all checks of a simulation apply to them too.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use crate::check::Violation;
 use crate::client::SimClient;
 use crate::client::workload::create_persistent;
 use crate::incidents::StageResult;
-use crate::plan::WorldPlan;
-use crate::planted::PlantedBug;
-use crate::world::World;
+use crate::injected::InjectedBug;
+use crate::plan::SimulationPlan;
+use crate::simulation::Simulation;
 
 /// After this time, the other servers serve under a new leader.
 const FAILOVER_TIME_MAX: Duration = Duration::from_millis(800);
@@ -41,25 +41,25 @@ enum HarmlessFault {
     LongDelays,
 }
 
-/// Runs the script in the world of a seed.
+/// Runs the script in the simulation of a seed.
 ///
 /// # Errors
 /// The first violation of a check.
-pub fn check_failovers(seed: u64, planted_bug: Option<PlantedBug>) -> Result<(), Violation> {
-    let mut world = World::scripted(draw_plan(seed, planted_bug));
-    world.start_all();
-    world.sync_at_replaced_leader()?;
-    for client in &mut world.clients {
-        client.resume_requests(&mut world.ctx);
+pub fn check_failovers(seed: u64, injected_bug: Option<InjectedBug>) -> Result<(), Violation> {
+    let mut simulation = Simulation::scripted(draw_plan(seed, injected_bug));
+    simulation.start_all();
+    simulation.sync_at_replaced_leader()?;
+    for client in &mut simulation.clients {
+        client.resume_requests(&mut simulation.ctx);
     }
-    world.run_for(RECOVERY_TIME)?;
+    simulation.run_for(RECOVERY_TIME)?;
     for failure in [
         LeaderFailure::Suspended,
         LeaderFailure::Isolated,
         LeaderFailure::ReceivesNothing,
         LeaderFailure::LosesLongPackets,
     ] {
-        world.fail_leader(failure)?;
+        simulation.fail_leader(failure)?;
     }
     for fault in [
         HarmlessFault::FollowerSuspended,
@@ -67,14 +67,17 @@ pub fn check_failovers(seed: u64, planted_bug: Option<PlantedBug>) -> Result<(),
         HarmlessFault::AllSuspended,
         HarmlessFault::LongDelays,
     ] {
-        world.disturb_leader(fault)?;
+        simulation.disturb_leader(fault)?;
     }
-    world.clients.iter_mut().for_each(SimClient::pause_requests);
-    world.check_full_recovery()
+    simulation
+        .clients
+        .iter_mut()
+        .for_each(SimClient::pause_requests);
+    simulation.check_full_recovery()
 }
 
-pub(crate) fn draw_plan(seed: u64, planted_bug: Option<PlantedBug>) -> WorldPlan {
-    let mut plan = WorldPlan::small(seed, 8);
+pub(crate) fn draw_plan(seed: u64, injected_bug: Option<InjectedBug>) -> SimulationPlan {
+    let mut plan = SimulationPlan::small(seed, 8);
     (plan.voters, plan.observers) = match seed % 3 {
         0 => (3, 0),
         1 => (5, 0),
@@ -88,11 +91,11 @@ pub(crate) fn draw_plan(seed: u64, planted_bug: Option<PlantedBug>) -> WorldPlan
     plan.net.delay_min = Duration::from_micros(100);
     plan.net.jitter_mean = Duration::from_micros(500);
     plan.disk.sync_time = Duration::from_millis(1);
-    plan.planted_bug = planted_bug;
+    plan.injected_bug = injected_bug;
     plan
 }
 
-impl World {
+impl Simulation {
     fn fail_leader(&mut self, failure: LeaderFailure) -> StageResult {
         let (old, count) = (self.serving_leader()?, self.servers.len());
         match failure {
@@ -123,7 +126,7 @@ impl World {
     fn disturb_leader(&mut self, fault: HarmlessFault) -> StageResult {
         let (leader, count) = (self.serving_leader()?, self.servers.len());
         let follower = (leader + 1) % self.ctx.plan.voters;
-        let epoch_of = |world: &Self| world.server(leader).core()?.accepted_epoch();
+        let epoch_of = |simulation: &Self| simulation.server(leader).core()?.accepted_epoch();
         let epoch = epoch_of(self);
         match fault {
             HarmlessFault::FollowerSuspended => self.suspend_server(follower, FAULT_DURATION),

@@ -1,15 +1,15 @@
 //! Ensembles in a deterministic simulation.
 //!
-//! A *world* is one simulated ensemble with its clients. One seed decides everything in it: the
-//! number of servers and their settings, the requests of clients, every delay and every fault. The
-//! servers run the production core and storage code. Only the file system, the network and the
+//! A *simulation* is one simulated ensemble with its clients. One seed decides everything in it:
+//! the number of servers and their settings, the requests of clients, every delay and every fault.
+//! The servers run the production core and storage code. Only the file system, the network and the
 //! clocks are simulated. Time is virtual and there is one thread, so the same seed gives the same
 //! run, event for event.
 //!
 //! The module `check` lists the rules that must hold, `plan` the settings that a seed draws,
 //! `faults` the random faults, `mistakes` the operator's mistakes with files, and `incidents` the
-//! losses of data with which worlds end.
-//! `elections`, `failovers`, `stalls` and `targeted_faults` run worlds by a script.
+//! losses of data with which simulations end.
+//! `elections`, `failovers`, `stalls` and `targeted_faults` run simulations by a script.
 
 mod apps;
 mod check;
@@ -20,27 +20,27 @@ mod failovers;
 mod faults;
 mod file_corruption;
 mod incidents;
+mod injected;
 mod mistakes;
 mod net;
 mod plan;
-mod planted;
 mod random;
 mod real_clients;
 mod schedule;
 mod server;
+mod simulation;
 mod stalls;
 mod targeted_faults;
 mod trace;
-mod world;
 
 pub use apps::workloads::RecipeWorkload;
 pub use check::{Coverage, CoveragePoint, Violation};
 pub use elections::{ElectionTimes, measure_elections};
 pub use failovers::check_failovers;
 pub use faults::{FaultKind, FaultKinds};
-pub use planted::PlantedBug;
+pub use injected::InjectedBug;
 pub use real_clients::RealClients;
+pub use simulation::{SimulationOptions, SimulationReport, run};
 pub use stalls::check_stalls;
 pub use targeted_faults::{TargetedCase, TargetedOutcome, run_targeted_faults};
 pub use trace::TraceLevel;
-pub use world::{WorldOptions, WorldReport, run};

@@ -1,8 +1,8 @@
-//! `zk-sim`: runs one or many simulated worlds.
+//! `zk-sim`: runs one or many simulations.
 #![expect(clippy::print_stdout, reason = "a command line prints")]
 #![expect(
     clippy::disallowed_methods,
-    reason = "worlds run in several threads, and the command measures how long they take"
+    reason = "simulations run in several threads, and the command measures how long they take"
 )]
 
 mod shrink;
@@ -21,33 +21,33 @@ use clap::{Parser, ValueEnum};
 use shrink::minimize_fault_kinds;
 use totals::RunTotals;
 use zk_sim::{
-    FaultKind, FaultKinds, PlantedBug, RecipeWorkload, TraceLevel, Violation, WorldOptions,
-    WorldReport, run,
+    FaultKind, FaultKinds, InjectedBug, RecipeWorkload, SimulationOptions, SimulationReport,
+    TraceLevel, Violation, run,
 };
 
-/// Worlds allocate memory all the time.
+/// Simulations allocate memory all the time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The time between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// A run of this many worlds must reach every state. Otherwise the simulator has lost some of its
+/// This many simulations must reach every state. Otherwise the simulator has lost some of its
 /// coverage.
 const FULL_COVERAGE_SEEDS_MIN: u64 = 3_000;
 /// The number of failed seeds that are printed in detail. The others are only counted.
 const FAILURES_SHOWN: usize = 20;
 
 /// Simulates ensembles whose networks, disks and clocks fail, and checks everything that clients
-/// see. Each seed is another simulated world.
+/// see. Each seed is another simulation.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Runs the world of this seed.
+    /// Runs the simulation of this seed.
     #[arg(long, required_unless_present = "seeds", conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Runs the worlds of the seeds from A up to, but not including, B.
+    /// Runs the simulations of the seeds from A up to, but not including, B.
     #[arg(long, value_name = "A..B")]
     seeds: Option<SeedRange>,
-    /// The number of worlds that run at the same time.
+    /// The number of simulations that run at the same time.
     #[arg(long, default_value_t = 1, requires = "seeds")]
     jobs: u32,
     /// Prints every event.
@@ -65,9 +65,9 @@ struct Arguments {
     /// Runs only this workload of the recipes, instead of those that the seed chooses.
     #[arg(long, requires = "recipes")]
     workload: Option<RecipeWorkload>,
-    /// Plants a bug in the servers or the recipes, to test whether the checks find it.
+    /// Injects a bug in the servers or the recipes, to test whether the checks find it.
     #[arg(long, value_name = "BUG")]
-    plant: Option<PlantedBug>,
+    inject: Option<InjectedBug>,
     /// If a seed fails, writes the files of its servers to this directory. `zk txnlog` and
     /// `zk snapshot` can read them.
     #[arg(long, value_name = "DIR")]
@@ -94,7 +94,8 @@ impl FromStr for SeedRange {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // The report of a world contains the message of its panic, so the panic itself prints nothing.
+    // The report of a simulation contains the message of its panic, so the panic itself prints
+    // nothing.
     std::panic::set_hook(Box::new(|_| {}));
     let is_well = match (&arguments.seed, &arguments.seeds) {
         (Some(seed), _) => run_seed(*seed, &arguments),
@@ -109,24 +110,24 @@ fn main() -> ExitCode {
 }
 
 impl Arguments {
-    fn world_options(&self, trace: TraceLevel) -> WorldOptions {
+    fn simulation_options(&self, trace: TraceLevel) -> SimulationOptions {
         let faults = match (self.calm, &self.faults[..]) {
             (true, _) => FaultKinds::default(),
             (false, []) => FaultKinds::all(),
             (false, kinds) => kinds.iter().copied().collect(),
         };
-        WorldOptions {
+        SimulationOptions {
             faults,
-            planted: self.plant,
-            recipes: self.recipes || self.plant.is_some_and(PlantedBug::is_in_recipes),
+            injected: self.inject,
+            recipes: self.recipes || self.inject.is_some_and(InjectedBug::is_in_recipes),
             workload: self.workload,
             trace,
         }
     }
 
-    /// Whether all kinds of faults and all workloads may occur, and no bug is planted.
+    /// Whether all kinds of faults and all workloads may occur, and no bug is injected.
     fn allows_full_coverage(&self) -> bool {
-        !self.calm && self.faults.is_empty() && self.plant.is_none() && self.workload.is_none()
+        !self.calm && self.faults.is_empty() && self.inject.is_none() && self.workload.is_none()
     }
 
     /// The command that repeats a run.
@@ -137,16 +138,16 @@ impl Arguments {
             none if none == FaultKinds::default() => " --calm".into(),
             _ => format!(" --faults {}", kinds.join(",")),
         };
-        let plant = self
-            .plant
-            .map(|bug| format!(" --plant {}", cli_value_name(&bug)));
-        let plant = plant.unwrap_or_default();
+        let inject = self
+            .inject
+            .map(|bug| format!(" --inject {}", cli_value_name(&bug)));
+        let inject = inject.unwrap_or_default();
         let recipes = match self.workload {
             Some(workload) => format!(" --recipes --workload {}", cli_value_name(&workload)),
             None if self.recipes => " --recipes".into(),
             None => String::new(),
         };
-        format!("cargo run --release -p zk-sim -- --seed {seed}{recipes}{faults}{plant} --trace")
+        format!("cargo run --release -p zk-sim -- --seed {seed}{recipes}{faults}{inject} --trace")
     }
 }
 
@@ -162,7 +163,7 @@ fn run_seed(seed: u64, arguments: &Arguments) -> bool {
     } else {
         TraceLevel::Nothing
     };
-    let report = run(seed, arguments.world_options(trace));
+    let report = run(seed, arguments.simulation_options(trace));
     let sum = RunTotals::from_report(&report);
     println!("seed {seed}: trace hash {:016x}, {sum}", report.trace_hash);
     print!("{}", report.coverage);
@@ -171,17 +172,17 @@ fn run_seed(seed: u64, arguments: &Arguments) -> bool {
 }
 
 /// If a check failed, prints the violation and how to repeat it.
-fn print_failure(report: &WorldReport, arguments: &Arguments) {
+fn print_failure(report: &SimulationReport, arguments: &Arguments) {
     if report.violation.is_none() {
         return;
     }
     let seed = report.seed;
-    let options = arguments.world_options(TraceLevel::LastLines);
+    let options = arguments.simulation_options(TraceLevel::LastLines);
     let commit = git_commit().unwrap_or_else(|| "an unknown commit".to_owned());
     println!("seed {seed} failed at {commit}");
     print_violation(report, options.faults, arguments);
     let faults = minimize_fault_kinds(report, options);
-    let smallest = run(seed, WorldOptions { faults, ..options });
+    let smallest = run(seed, SimulationOptions { faults, ..options });
     println!("last events, with the fewest kinds of faults that still make the check fail:");
     for line in &smallest.last_lines {
         println!("    {line}");
@@ -194,7 +195,7 @@ fn print_failure(report: &WorldReport, arguments: &Arguments) {
     }
 }
 
-fn print_violation(report: &WorldReport, faults: FaultKinds, arguments: &Arguments) {
+fn print_violation(report: &SimulationReport, faults: FaultKinds, arguments: &Arguments) {
     let seed = report.seed;
     if let Some(Violation {
         check,
@@ -225,7 +226,7 @@ fn git_commit() -> Option<String> {
 }
 
 /// Writes the files of the servers to a directory.
-fn save_server_files(dir: &Path, report: &WorldReport) {
+fn save_server_files(dir: &Path, report: &SimulationReport) {
     for (path, content) in &report.files {
         let path = dir.join(path);
         let parent = path.parent().unwrap_or(dir);
@@ -239,7 +240,7 @@ fn save_server_files(dir: &Path, report: &WorldReport) {
 
 fn run_seed_range(seeds: &Range<u64>, arguments: &Arguments) -> bool {
     let start = Instant::now();
-    let sum = run_worlds_in_threads(seeds, arguments, start);
+    let sum = run_simulations_in_threads(seeds, arguments, start);
     for report in sum.failed_seeds.values().take(FAILURES_SHOWN) {
         print_failure(report, arguments);
     }
@@ -259,8 +260,12 @@ fn run_seed_range(seeds: &Range<u64>, arguments: &Arguments) -> bool {
     sum.failed_seeds.is_empty() && never_reached.is_empty()
 }
 
-/// Runs the worlds in as many threads as requested.
-fn run_worlds_in_threads(seeds: &Range<u64>, arguments: &Arguments, start: Instant) -> RunTotals {
+/// Runs the simulations in as many threads as requested.
+fn run_simulations_in_threads(
+    seeds: &Range<u64>,
+    arguments: &Arguments,
+    start: Instant,
+) -> RunTotals {
     let next = AtomicU64::new(seeds.start);
     let state = Mutex::new((RunTotals::default(), start));
     let work = || {
@@ -269,7 +274,7 @@ fn run_worlds_in_threads(seeds: &Range<u64>, arguments: &Arguments, start: Insta
             if seed >= seeds.end {
                 return;
             }
-            let report = run(seed, arguments.world_options(TraceLevel::Nothing));
+            let report = run(seed, arguments.simulation_options(TraceLevel::Nothing));
             if let Some(Violation {
                 check, description, ..
             }) = &report.violation

@@ -195,7 +195,7 @@ pub(crate) struct SimNetwork {
     stalled_pipes: BTreeSet<(ConnNumber, ConnSide)>,
 }
 
-/// The parts of the world that the network uses.
+/// The parts of the simulation that the network uses.
 pub(crate) struct NetContext<'a> {
     pub(crate) now: SimTime,
     pub(crate) random: &'a mut Random,
@@ -234,21 +234,26 @@ impl SimNetwork {
     pub(crate) fn machine_mut(&mut self, index: MachineIndex) -> &mut MachineState {
         self.machines
             .get_mut(index)
-            .expect("a machine of the world")
+            .expect("a machine of the simulation")
     }
 
     pub(crate) fn route_mut(&mut self, from: MachineIndex, to: MachineIndex) -> &mut RouteState {
-        let row = self.routes.get_mut(from).expect("a machine of the world");
-        row.get_mut(to).expect("a machine of the world")
+        let row = self
+            .routes
+            .get_mut(from)
+            .expect("a machine of the simulation");
+        row.get_mut(to).expect("a machine of the simulation")
     }
 
     fn route(&self, from: MachineIndex, to: MachineIndex) -> RouteState {
-        let row = self.routes.get(from).expect("a machine of the world");
-        *row.get(to).expect("a machine of the world")
+        let row = self.routes.get(from).expect("a machine of the simulation");
+        *row.get(to).expect("a machine of the simulation")
     }
 
     fn machine(&self, index: MachineIndex) -> &MachineState {
-        self.machines.get(index).expect("a machine of the world")
+        self.machines
+            .get(index)
+            .expect("a machine of the simulation")
     }
 
     /// The connection, unless both sides have closed it.

@@ -1,5 +1,5 @@
-//! The settings that a seed draws before its world begins: sizes, limits, delays, and the mix of
-//! requests and faults.
+//! The settings that a seed draws before its simulation begins: sizes, limits, delays, and the mix
+//! of requests and faults.
 //!
 //! Every seed has its own probabilities, and many of them are zero. So each combination of faults
 //! also occurs without the other kinds (swarm testing, Groce et al., 2012).
@@ -15,32 +15,32 @@ use zk_server_core::{CoreConfig, LocalSessions, MemberSettings};
 use crate::RecipeWorkload;
 use crate::client::workload::ClientAction;
 use crate::faults::{FaultKind, FaultKinds};
-use crate::planted::PlantedBug;
+use crate::injected::InjectedBug;
 use crate::random::Random;
 use crate::schedule::ClientIndex;
 
-/// The largest number of servers in a world.
+/// The largest number of servers in a simulation.
 const SERVERS_MAX: usize = 7;
 
-/// Combined with the seed, gives separate random numbers for disconnect timeouts, so that worlds
-/// without them do not depend on these draws. With this value, the worlds in `seeds.txt` have no
-/// disconnect timeouts.
+/// Combined with the seed, gives separate random numbers for disconnect timeouts, so that
+/// simulations without them do not depend on these draws. With this value, the simulations in
+/// `seeds.txt` have no disconnect timeouts.
 const DISCONNECT_SEED_SALT: u64 = 0xd15c_2b73;
 
-/// Like [`DISCONNECT_SEED_SALT`], for the worlds whose operator makes mistakes with files.
+/// Like [`DISCONNECT_SEED_SALT`], for the simulations whose operator makes mistakes with files.
 const MISTAKE_SEED_SALT: u64 = 0x1057_5eee;
 
 /// The shortest mean time between two uses of a recipe. Shorter times make runs slower and find
 /// little more.
 const THINK_TIME_MIN: Duration = Duration::from_millis(150);
 
-/// The settings of one world.
+/// The settings of one simulation.
 #[derive(Debug, Clone)]
-pub(crate) struct WorldPlan {
+pub(crate) struct SimulationPlan {
     pub(crate) seed: u64,
     pub(crate) voters: usize,
     pub(crate) observers: usize,
-    /// Servers that are not members when the world begins. A reconfig may add them.
+    /// Servers that are not members when the simulation begins. A reconfig may add them.
     pub(crate) spare_servers: usize,
     /// The group and the weight of each server. Empty for a plain majority.
     pub(crate) groups: Vec<(usize, u64)>,
@@ -60,9 +60,9 @@ pub(crate) struct WorldPlan {
     pub(crate) local_sessions: LocalSessions,
     /// The approximate number of transactions in an epoch.
     pub(crate) epoch_txns_max: u32,
-    /// The longest transaction, in worlds where this limit is low.
+    /// The longest transaction, in simulations where this limit is low.
     pub(crate) txn_bytes_max: Option<usize>,
-    /// The steps of a turn of the scheduler. With the default, no work of a world would pause.
+    /// The steps of a turn of the scheduler. With the default, no work of a simulation would pause.
     pub(crate) turn_steps: usize,
     pub(crate) recent_txns: usize,
     pub(crate) snapshot_txns: u32,
@@ -82,14 +82,14 @@ pub(crate) struct WorldPlan {
     pub(crate) observer_masters: bool,
     /// Whether some clients have disconnect timeouts.
     pub(crate) disconnect_timeouts: bool,
-    /// The shortest duration of the world.
+    /// The shortest duration of the simulation.
     pub(crate) duration_min: Duration,
     pub(crate) apps: AppsPlan,
-    /// A bug that is planted in the servers or the recipes, to test the checks.
-    pub(crate) planted_bug: Option<PlantedBug>,
+    /// A bug that is injected in the servers or the recipes, to test the checks.
+    pub(crate) injected_bug: Option<InjectedBug>,
 }
 
-/// Applications that use recipes; most worlds have none.
+/// Applications that use recipes; most simulations have none.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AppsPlan {
     pub(crate) count: usize,
@@ -196,8 +196,9 @@ pub(crate) struct FaultPlan {
     pub(crate) mistake_per_mille: u32,
 }
 
-impl WorldPlan {
-    /// Draws a world. The kinds of faults that are allowed affect only the faults of the world.
+impl SimulationPlan {
+    /// Draws a simulation. The kinds of faults that are allowed affect only the faults of the
+    /// simulation.
     pub(crate) fn draw(seed: u64, kinds: FaultKinds) -> Self {
         let mut random = Random::new(seed ^ 0x05ee_d0fa_1a57);
         let random = &mut random;
@@ -273,7 +274,7 @@ impl WorldPlan {
             disconnect_timeouts: Random::new(seed ^ DISCONNECT_SEED_SALT).chance(300),
             duration_min: Duration::from_secs(60),
             apps: AppsPlan::default(),
-            planted_bug: None,
+            injected_bug: None,
         };
         if random.chance(40) {
             plan.into_standalone()
@@ -311,8 +312,8 @@ impl WorldPlan {
         plan
     }
 
-    /// Adds mistakes with files and frequent corruption to a third of the worlds. Half of these
-    /// have `db.autocreate=false`.
+    /// Adds mistakes with files and frequent corruption to a third of the simulations. Half of
+    /// these have `db.autocreate=false`.
     pub(crate) fn with_mistakes(mut self, kinds: FaultKinds) -> Self {
         let mut random = Random::new(self.seed ^ MISTAKE_SEED_SALT);
         if !random.chance(330) {
@@ -332,8 +333,8 @@ impl WorldPlan {
         self
     }
 
-    /// The same world with applications that use recipes, instead of clients that send random
-    /// requests. It is smaller, because worlds without applications test the servers.
+    /// The same simulation with applications that use recipes, instead of clients that send random
+    /// requests. It is smaller, because simulations without applications test the servers.
     pub(crate) fn with_apps(self, kinds: FaultKinds, only: Option<RecipeWorkload>) -> Self {
         let mut random = Random::new(self.seed ^ 0x0a99_5eed);
         let random = &mut random;
@@ -388,7 +389,7 @@ impl WorldPlan {
         Self { faults, ..plan }
     }
 
-    /// The same world with a single standalone server.
+    /// The same simulation with a single standalone server.
     fn into_standalone(self) -> Self {
         Self {
             voters: 1,
@@ -427,7 +428,7 @@ impl WorldPlan {
         self.voters + self.observers + self.spare_servers
     }
 
-    /// The members when the world begins.
+    /// The members when the simulation begins.
     pub(crate) fn initial_membership(&self) -> EnsembleConfig {
         let members = (0..self.voters + self.observers).map(|index| {
             let role = if index < self.voters {
@@ -454,7 +455,7 @@ impl WorldPlan {
     }
 }
 
-/// The id of a server of the world.
+/// The id of a server of the simulation.
 pub(crate) fn server_id_of(index: usize) -> ServerId {
     ServerId(i64::try_from(index + 1).expect("few servers"))
 }
@@ -512,9 +513,9 @@ impl NetPlan {
     }
 }
 
-impl WorldPlan {
+impl SimulationPlan {
     /// Whether clients use the extensions. Lower seeds do not, so the recorded ones keep their
-    /// worlds. The model does not know how a short transaction limits these requests.
+    /// simulations. The model does not know how a short transaction limits these requests.
     pub(crate) const fn has_extensions(&self) -> bool {
         self.seed >= EXTENSIONS_SEED_MIN && self.txn_bytes_max.is_none()
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use zk_server_core::SplitMix64;
 
-/// A seeded generator, with the distributions that a world needs.
+/// A seeded generator, with the distributions that a simulation needs.
 #[derive(Debug, Clone)]
 pub(crate) struct Random(SplitMix64);
 

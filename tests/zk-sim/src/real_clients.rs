@@ -1,5 +1,5 @@
-//! Clients for real servers. They draw their requests as the clients of a world do, and the same
-//! checks judge the replies. With Apache's servers, this compares the model with the reference
+//! Clients for real servers. They draw their requests as the clients of a simulation do, and the
+//! same checks judge the replies. With Apache's servers, this compares the model with the reference
 //! implementation.
 //!
 //! The caller owns the sockets. It lets all clients write, waits for all replies, lets all clients
@@ -20,7 +20,7 @@ use crate::check::{InvariantChecker, Violation};
 use crate::client::watches::RegisteredWatches;
 use crate::client::workload::{ClientAction, RequestGenerator};
 use crate::faults::FaultKinds;
-use crate::plan::WorldPlan;
+use crate::plan::SimulationPlan;
 use crate::random::Random;
 use crate::schedule::SimTime;
 
@@ -55,7 +55,7 @@ const PIPELINED_REQUESTS_MAX: u64 = 6;
 /// Clients, numbered from 0, and everything that they have seen, in order.
 #[derive(Debug)]
 pub struct RealClients {
-    plan: WorldPlan,
+    plan: SimulationPlan,
     random: Random,
     clients: Vec<RealClient>,
     observations: Vec<(usize, ClientObservation)>,
@@ -83,13 +83,13 @@ impl RealClients {
     /// Creates clients without sessions. The same seed and the same replies give the same requests.
     #[must_use]
     pub fn new(seed: u64, clients: usize) -> Self {
-        let plan = WorldPlan {
+        let plan = SimulationPlan {
             may_have_apache_leader: true,
             local_sessions: LocalSessions::Off,
             txn_bytes_max: None,
             close_session_paths: true,
             extended_types: true,
-            ..WorldPlan::draw(seed, FaultKinds::default())
+            ..SimulationPlan::draw(seed, FaultKinds::default())
         };
         Self {
             plan,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::net::{ConnNumber, ConnSide};
 
-/// Virtual time: µs since the world began.
+/// Virtual time: µs since the simulation began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct SimTime(pub(crate) u64);
 
@@ -34,8 +34,8 @@ impl fmt::Display for SimTime {
     }
 }
 
-/// A scheduled event. The world ignores an event for an earlier incarnation of a process, and a
-/// wake-up that an earlier one has replaced.
+/// A scheduled event. The simulation ignores an event for an earlier incarnation of a process, and
+/// a wake-up that an earlier one has replaced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SimEvent {
     /// The next segment arrives at a side of a connection.
@@ -78,7 +78,7 @@ pub(crate) enum SimEvent {
     FaultEnds(u32),
     /// All faults end, for good.
     AllFaultsEnd,
-    /// The world checks whether all servers and clients work.
+    /// The simulation checks whether all servers and clients work.
     HealthCheck,
 }
 

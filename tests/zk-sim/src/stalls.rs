@@ -11,9 +11,9 @@ use crate::check::{StallCosts, Violation};
 use crate::client::workload::create_persistent;
 use crate::failovers::{RECOVERY_TIME, draw_plan};
 use crate::incidents::StageResult;
-use crate::planted::PlantedBug;
+use crate::injected::InjectedBug;
 use crate::server::CrashKind;
-use crate::world::World;
+use crate::simulation::Simulation;
 
 const STALLS_PER_RUN: usize = 8;
 /// The time between two requests of a client, and between two checks.
@@ -36,24 +36,24 @@ enum StallKind {
 ///
 /// # Errors
 /// The first violation of a check.
-pub fn check_stalls(seed: u64, planted_bug: Option<PlantedBug>) -> Result<(), Violation> {
-    let mut plan = draw_plan(seed, planted_bug);
+pub fn check_stalls(seed: u64, injected_bug: Option<InjectedBug>) -> Result<(), Violation> {
+    let mut plan = draw_plan(seed, injected_bug);
     plan.clients = 12;
     plan.workload.session_timeout_ticks = (2, 10);
     plan.disk.log_read_bytes_max = usize::MAX;
     plan.disconnect_timeouts = false;
     plan.observer_masters = seed.is_multiple_of(2);
-    let mut world = World::scripted(plan);
-    world.start_all();
-    world.run_for(RECOVERY_TIME)?;
+    let mut simulation = Simulation::scripted(plan);
+    simulation.start_all();
+    simulation.run_for(RECOVERY_TIME)?;
     for _ in 0..STALLS_PER_RUN {
-        world.run_random_stall()?;
+        simulation.run_random_stall()?;
     }
-    world.kill_leader_with_uncommitted_writes()?;
-    world.check_full_recovery()
+    simulation.kill_leader_with_uncommitted_writes()?;
+    simulation.check_full_recovery()
 }
 
-impl World {
+impl Simulation {
     fn run_random_stall(&mut self) -> StageResult {
         use StallKind::{AllLinks, Disk, Process, SomeLinks, Stutter};
         let leader = self.serving_leader()?;

@@ -2,7 +2,8 @@
 //! al., FAST 2018), on an ensemble of three.
 //!
 //! All members have the same four committed writes. Each case corrupts copies of their disks and
-//! starts them. All checks of a world apply, so a server that serves wrong data fails the case.
+//! starts them. All checks of a simulation apply, so a server that serves wrong data fails the
+//! case.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -14,10 +15,10 @@ use crate::check::canaries::{CanaryZnode, quarantined_copies};
 use crate::check::{CoveragePoint, Violation};
 use crate::file_corruption::{FileCorruption, data_files, file_kind, used_bits, zxid_in_name};
 use crate::incidents::StageResult;
-use crate::plan::WorldPlan;
+use crate::plan::SimulationPlan;
 use crate::schedule::ServerIndex;
 use crate::server::VolumeState;
-use crate::world::World;
+use crate::simulation::Simulation;
 
 const MEMBERS: usize = 3;
 const WRITES: [CanaryZnode; 4] = [
@@ -67,7 +68,7 @@ pub enum TargetedOutcome {
 /// # Errors
 /// The first violation of a check.
 pub fn run_targeted_faults(stride: usize) -> Result<Vec<TargetedCase>, Violation> {
-    let mut original = World::scripted(WorldPlan::small(0, 1));
+    let mut original = Simulation::scripted(SimulationPlan::small(0, 1));
     original.start_all();
     original.write_canary(CanaryZnode::FIRST)?;
     let lagging_disk = original.server_mut(0).disk.fork();
@@ -90,7 +91,7 @@ pub fn run_targeted_faults(stride: usize) -> Result<Vec<TargetedCase>, Violation
 }
 
 struct FaultStudy {
-    original: World,
+    original: Simulation,
     cases: Vec<TargetedCase>,
 }
 
@@ -108,16 +109,21 @@ impl FaultStudy {
             if (0..MEMBERS).filter(is_corrupt).count() > 1 && !subset.is_multiple_of(stride) {
                 continue;
             }
-            let mut world = self.copy_ensemble();
+            let mut simulation = self.copy_ensemble();
             let entries = (0..MEMBERS).flat_map(|member| bits.map(|bit| (member, bit)));
             for (_, (member, bit)) in entries.enumerate().filter(|(at, _)| subset >> at & 1 == 1) {
-                world.corrupt_newest_file(member, "log", FileCorruption::FlippedBit, Some(bit));
+                simulation.corrupt_newest_file(
+                    member,
+                    "log",
+                    FileCorruption::FlippedBit,
+                    Some(bit),
+                );
             }
             let group = match subset & subset >> 4 & subset >> 8 {
                 0 => "log entries, each has an intact copy",
                 _ => "log entries, one has no intact copy",
             };
-            self.run_case(group, &mut world, &BTreeSet::new())?;
+            self.run_case(group, &mut simulation, &BTreeSet::new())?;
         }
         Ok(())
     }
@@ -125,11 +131,11 @@ impl FaultStudy {
     /// Corrupts the same file on each subset of the members.
     fn corrupt_files(&mut self, kind: &str, corruption: FileCorruption) -> StageResult {
         for subset in 1..1_usize << MEMBERS {
-            let mut world = self.copy_ensemble();
+            let mut simulation = self.copy_ensemble();
             let is_corrupt = |member: &ServerIndex| subset >> member & 1 == 1;
             let corrupt: BTreeSet<_> = (0..).take(MEMBERS).filter(is_corrupt).collect();
             for &member in &corrupt {
-                world.corrupt_newest_file(member.into(), kind, corruption, None);
+                simulation.corrupt_newest_file(member.into(), kind, corruption, None);
             }
             // Members without an id take the id of a member that connects in time. The worse case
             // is that they start alone.
@@ -137,7 +143,7 @@ impl FaultStudy {
                 ("clusterId", FileCorruption::Missing) => corrupt,
                 _ => BTreeSet::new(),
             };
-            self.run_case(&format!("file {kind}"), &mut world, &early)?;
+            self.run_case(&format!("file {kind}"), &mut simulation, &early)?;
         }
         Ok(())
     }
@@ -149,13 +155,13 @@ impl FaultStudy {
         corruption: FileCorruption,
         lagging_disk: &MemoryFileSystem,
     ) -> StageResult {
-        let mut world = self.copy_ensemble();
-        let (lagging, ctx) = world.server_and_context(0);
+        let mut simulation = self.copy_ensemble();
+        let (lagging, ctx) = simulation.server_and_context(0);
         lagging.mount(ctx, lagging_disk.fork());
-        world.corrupt_newest_file(1, kind, corruption, None);
+        simulation.corrupt_newest_file(1, kind, corruption, None);
         self.run_case(
             "any file, and another member lags",
-            &mut world,
+            &mut simulation,
             &[0, 1].into(),
         )
     }
@@ -163,14 +169,18 @@ impl FaultStudy {
     /// Cuts the power at each call of the file system, from the start to the end of a repair.
     fn interrupt_repairs(&mut self) -> StageResult {
         for call in 0.. {
-            let mut world = self.copy_ensemble();
-            world.corrupt_newest_file(0, "log", FileCorruption::FlippedBit, None);
-            world
+            let mut simulation = self.copy_ensemble();
+            simulation.corrupt_newest_file(0, "log", FileCorruption::FlippedBit, None);
+            simulation
                 .server_mut(0)
                 .disk
                 .fail_at_call(call, DiskFault::PowerOff);
-            self.run_case("power cut during the repair", &mut world, &BTreeSet::new())?;
-            let unreached = world.ctx.checker.coverage.unreached_points(false);
+            self.run_case(
+                "power cut during the repair",
+                &mut simulation,
+                &BTreeSet::new(),
+            )?;
+            let unreached = simulation.ctx.checker.coverage.unreached_points(false);
             if unreached.contains(&CoveragePoint::RepairInterrupted) {
                 break;
             }
@@ -178,35 +188,36 @@ impl FaultStudy {
         Ok(())
     }
 
-    /// A world without clients, whose servers are down and have copies of the original disks.
-    fn copy_ensemble(&self) -> World {
-        let mut world = World::scripted(WorldPlan::small(self.cases.len() as u64, 0));
-        world
+    /// A simulation without clients, whose servers are down and have copies of the original disks.
+    fn copy_ensemble(&self) -> Simulation {
+        let mut simulation =
+            Simulation::scripted(SimulationPlan::small(self.cases.len() as u64, 0));
+        simulation
             .ctx
             .checker
             .roll_back_to(self.original.ctx.checker.clone());
-        for (server, original) in world.servers.iter_mut().zip(&self.original.servers) {
+        for (server, original) in simulation.servers.iter_mut().zip(&self.original.servers) {
             server.disk = original.disk.fork();
             server.disk.power_cut(|| true);
             server.volume = VolumeState::Intact;
         }
-        world
+        simulation
     }
 
     /// Starts the `early` members, and later all others.
     fn run_case(
         &mut self,
         group: &str,
-        world: &mut World,
+        simulation: &mut Simulation,
         early: &BTreeSet<ServerIndex>,
     ) -> StageResult {
-        let corrupt_members = world
+        let corrupt_members = simulation
             .servers
             .iter()
             .filter(|server| server.has_corrupt_volume())
             .count();
-        world.ctx.checker.has_lost_majority = corrupt_members > 1;
-        let outcome = world
+        simulation.ctx.checker.has_lost_majority = corrupt_members > 1;
+        let outcome = simulation
             .run_until_outcome(early)
             .map_err(|violation| Violation {
                 description: format!(
@@ -225,7 +236,7 @@ impl FaultStudy {
     }
 }
 
-impl World {
+impl Simulation {
     /// Corrupts a file at `bit`, or in its middle.
     fn corrupt_newest_file(
         &mut self,
@@ -247,12 +258,12 @@ impl World {
             self.run_for(Duration::from_secs(10))?;
         }
         self.start_all();
-        self.run_until("all members serve, or all stop", |world| {
-            world
+        self.run_until("all members serve, or all stop", |simulation| {
+            simulation
                 .servers
                 .iter()
                 .all(|server| server.stop_reason.is_some())
-                || world.is_settled()
+                || simulation.is_settled()
         })?;
         if !self.is_settled() {
             let reason = self.server_mut(0).stop_reason.clone();

@@ -1,12 +1,12 @@
-//! Adds up the results of many worlds.
+//! Adds up the results of many simulations.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use zk_sim::{Coverage, WorldReport};
+use zk_sim::{Coverage, SimulationReport};
 
-/// The results of many worlds, added up.
+/// The results of many simulations, added up.
 #[derive(Debug, Default)]
 pub(crate) struct RunTotals {
     pub(crate) seeds: u64,
@@ -16,11 +16,11 @@ pub(crate) struct RunTotals {
     pub(crate) events: u64,
     pub(crate) recovery_time_max: Duration,
     pub(crate) coverage: Coverage,
-    pub(crate) failed_seeds: BTreeMap<u64, WorldReport>,
+    pub(crate) failed_seeds: BTreeMap<u64, SimulationReport>,
 }
 
 impl RunTotals {
-    pub(crate) fn from_report(report: &WorldReport) -> Self {
+    pub(crate) fn from_report(report: &SimulationReport) -> Self {
         let mut failed_seeds = BTreeMap::new();
         if report.violation.is_some() {
             failed_seeds.insert(report.seed, report.clone());

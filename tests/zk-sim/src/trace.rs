@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::schedule::{ServerIndex, SimTime};
 
-/// The number of lines that are kept for each server, and for the rest of the world.
+/// The number of lines that are kept for each server, and for the rest of the simulation.
 const LINES_KEPT: usize = 200;
 
 /// Which lines of text a run makes.
@@ -19,13 +19,14 @@ pub enum TraceLevel {
     All,
 }
 
-/// The trace of a world.
+/// The trace of a simulation.
 #[derive(Debug)]
 pub(crate) struct Trace {
     hash: u64,
     level: TraceLevel,
     line_count: u64,
-    /// The last lines, with their order: first those about the world, then those of each server.
+    /// The last lines, with their order: first those about the simulation, then those of each
+    /// server.
     recent_lines: Vec<VecDeque<(u64, String)>>,
 }
 
@@ -62,7 +63,8 @@ impl Trace {
         }
     }
 
-    /// Adds a line about a server or the world. The text is made only if it is kept or printed.
+    /// Adds a line about a server or the simulation. The text is made only if it is kept or
+    /// printed.
     #[expect(clippy::print_stdout, reason = "the option --trace asks for it")]
     pub(crate) fn add_line(
         &mut self,
@@ -90,7 +92,7 @@ impl Trace {
         }
     }
 
-    /// The last lines about each server and the rest of the world, in the order of time.
+    /// The last lines about each server and the rest of the simulation, in the order of time.
     pub(crate) fn last_lines(&self, of_each: usize) -> Vec<String> {
         let skipped = |lines: &VecDeque<_>| lines.len().saturating_sub(of_each);
         let lines = self

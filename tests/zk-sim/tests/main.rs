@@ -2,6 +2,6 @@
 
 mod elections;
 mod failovers;
-mod planted;
+mod injected;
+mod simulations;
 mod targeted_faults;
-mod worlds;

@@ -8,27 +8,27 @@ use proptest::prelude::*;
 use zk_proto::{OpCode, Reader, Request, RequestHeader, Xid};
 
 use super::create_request;
-use super::standalone::StandaloneWorld;
+use super::standalone::StandaloneHarness;
 use crate::{CoreConfig, IncomingRequest};
 
 const MULTI_OPS_MAX: usize = 16;
 
-fn new_world() -> StandaloneWorld {
-    let mut world = StandaloneWorld::with_config(CoreConfig {
+fn new_harness() -> StandaloneHarness {
+    let mut harness = StandaloneHarness::with_config(CoreConfig {
         extended_types: true,
         enforce_quota: true,
         ..CoreConfig::default()
     });
-    let client = world.connect();
-    world.call_ok(&client, create_request("/a"));
-    world
+    let client = harness.connect();
+    harness.call_ok(&client, create_request("/a"));
+    harness
 }
 
-fn send(world: &mut StandaloneWorld, op: OpCode, body: &Bytes) {
-    let client = world.connect();
+fn send(harness: &mut StandaloneHarness, op: OpCode, body: &Bytes) {
+    let client = harness.connect();
     let request = Request::decode(op, &mut Reader::new(body), MULTI_OPS_MAX);
     let header = RequestHeader { xid: Xid(5), op };
-    world.send_batch(
+    harness.send_batch(
         &client,
         [IncomingRequest {
             header,
@@ -37,25 +37,29 @@ fn send(world: &mut StandaloneWorld, op: OpCode, body: &Bytes) {
         }]
         .into(),
     );
-    world.flush();
-    let text = world.take_effect_lines();
+    harness.flush();
+    let text = harness.take_effect_lines();
     let is_answered = text.iter().any(|line| line.starts_with("reply"));
     assert!(is_answered, "{op} is answered: {text:?}");
 }
 
-fn assert_recovers(world: &StandaloneWorld) {
-    let recovered = world.recover();
+fn assert_recovers(harness: &StandaloneHarness) {
+    let recovered = harness.recover();
     assert_eq!(recovered.digest_mismatches, 0);
-    assert_eq!(recovered.tree.digest(), world.server.tree().digest());
-    assert_eq!(recovered.last_zxid, world.server.last_zxid());
+    assert_eq!(recovered.tree.digest(), harness.server.tree().digest());
+    assert_eq!(recovered.last_zxid, harness.server.last_zxid());
     let sessions: Vec<_> = recovered.sessions.keys().copied().collect();
-    let open: Vec<_> = world.server.sessions().map(|session| session.id).collect();
+    let open: Vec<_> = harness
+        .server
+        .sessions()
+        .map(|session| session.id)
+        .collect();
     assert_eq!(sessions, open);
 }
 
 #[test]
 fn the_server_survives_every_operation_code_with_simple_bodies() {
-    let mut world = new_world();
+    let mut harness = new_harness();
     for op in (-128..=127).chain(500..=507).chain(2000..=2005) {
         for body in [
             &[][..],
@@ -64,10 +68,10 @@ fn the_server_survives_every_operation_code_with_simple_bodies() {
             b"\0\0\0\x02/a\0\0\0\x01x\0\0\0\0\0\0\0\0\0\0\0\0",
             b"\0\0\0\x02/a\xff\xff\xff\xff",
         ] {
-            send(&mut world, OpCode(op), &Bytes::copy_from_slice(body));
+            send(&mut harness, OpCode(op), &Bytes::copy_from_slice(body));
         }
     }
-    assert_recovers(&world);
+    assert_recovers(&harness);
 }
 
 proptest! {
@@ -80,10 +84,10 @@ proptest! {
             1..40,
         )
     ) {
-        let mut world = new_world();
+        let mut harness = new_harness();
         for (op, body) in requests {
-            send(&mut world, OpCode(op), &body.into());
+            send(&mut harness, OpCode(op), &body.into());
         }
-        assert_recovers(&world);
+        assert_recovers(&harness);
     }
 }

@@ -12,7 +12,7 @@ use zk_proto::{
 };
 
 use super::extensions::{ANY_STAT, add_request, extended, list_request, take_request};
-use super::standalone::{StandaloneClient, StandaloneWorld, connect_request};
+use super::standalone::{StandaloneClient, StandaloneHarness, connect_request};
 use super::{
     acl_entry, add_auth_request, add_watch_request, check_op, check_watches_request, create_op,
     create_request, create_with_acl_request, delete_op, delete_request, exists_request,
@@ -44,7 +44,7 @@ const ACL_IDENTITIES: [(&str, &str, bool); 12] = [
 ];
 
 struct AclFixture {
-    world: StandaloneWorld,
+    harness: StandaloneHarness,
     admin: StandaloneClient,
     requester: StandaloneClient,
     acl: Vec<Acl>,
@@ -52,7 +52,7 @@ struct AclFixture {
 
 impl AclFixture {
     fn new(perms: i32, (scheme, id, _): (&str, &str, bool), skip_acl: bool) -> Self {
-        let mut world = StandaloneWorld::with_config(CoreConfig {
+        let mut harness = StandaloneHarness::with_config(CoreConfig {
             skip_acl,
             auth: AuthConfig {
                 super_digest: Some("root:qScoE+LkbrbWBh/au3OD5Aq2Yx0=".into()),
@@ -64,19 +64,19 @@ impl AclFixture {
             },
             ..CoreConfig::default()
         });
-        let admin = world.connect();
-        world.call_ok(&admin, add_auth_request("root:pw"));
-        world.subject = Some("CN=me".into());
-        let requester = world.connect_from("10.0.0.1", connect_request(10_000));
-        world.subject = None;
-        world.log_in_with_sasl(&requester, "me");
-        world.call_ok(&requester, add_auth_request("me:pw"));
+        let admin = harness.connect();
+        harness.call_ok(&admin, add_auth_request("root:pw"));
+        harness.subject = Some("CN=me".into());
+        let requester = harness.connect_from("10.0.0.1", connect_request(10_000));
+        harness.subject = None;
+        harness.log_in_with_sasl(&requester, "me");
+        harness.call_ok(&requester, add_auth_request("me:pw"));
         let acl = vec![acl_entry(Perms(perms), scheme, id)];
         for path in [PARENT, NODE] {
-            world.call_ok(&admin, create_with_acl_request(path, "", acl.clone()));
+            harness.call_ok(&admin, create_with_acl_request(path, "", acl.clone()));
         }
         Self {
-            world,
+            harness,
             admin,
             requester,
             acl,
@@ -86,13 +86,13 @@ impl AclFixture {
     /// Recreates the znodes that a request has changed.
     fn recreate_nodes(&mut self) {
         for (path, expected) in [(NODE, true), ("/p/new", false)] {
-            let is_there = self.world.has_node(path);
+            let is_there = self.harness.has_node(path);
             if expected && !is_there {
                 let acl = self.acl.clone();
                 let request = create_with_acl_request(path, "", acl);
-                self.world.call_ok(&self.admin, request);
+                self.harness.call_ok(&self.admin, request);
             } else if !expected && is_there {
-                self.world.call_ok(&self.admin, delete_request(path));
+                self.harness.call_ok(&self.admin, delete_request(path));
             }
         }
     }
@@ -188,7 +188,7 @@ fn check_all_operations(fixture: &mut AclFixture, case: &str, has: impl Fn(Perms
     let asker = fixture.requester.clone();
     for (request, needed) in requests_with_perms(&fixture.acl) {
         let shown = format!("{case}: {}", request.op());
-        let (header, _) = fixture.world.call_with_header(&asker, request);
+        let (header, _) = fixture.harness.call_with_header(&asker, request);
         let expected = if has(needed) {
             ErrorCode::OK
         } else {
@@ -199,7 +199,7 @@ fn check_all_operations(fixture: &mut AclFixture, case: &str, has: impl Fn(Perms
     }
     for (op, needed) in writes_with_perms() {
         let shown = format!("{case}: {op:?} in multi");
-        let Ok(Response::Multi(results)) = fixture.world.call(&asker, Request::Multi(vec![op]))
+        let Ok(Response::Multi(results)) = fixture.harness.call(&asker, Request::Multi(vec![op]))
         else {
             panic!("{shown}");
         };
@@ -208,7 +208,8 @@ fn check_all_operations(fixture: &mut AclFixture, case: &str, has: impl Fn(Perms
         fixture.recreate_nodes();
     }
     for op in [get_data_op(NODE, false), get_children_op(NODE, false)] {
-        let Ok(Response::Multi(results)) = fixture.world.call(&asker, Request::MultiRead(vec![op]))
+        let Ok(Response::Multi(results)) =
+            fixture.harness.call(&asker, Request::MultiRead(vec![op]))
         else {
             panic!("{case}: multiRead");
         };
@@ -217,9 +218,9 @@ fn check_all_operations(fixture: &mut AclFixture, case: &str, has: impl Fn(Perms
     }
     let (read, write) = (has(Perms::READ), has(Perms::WRITE));
     let item = create_with_acl_request("/p/0000000000", "", fixture.acl.clone());
-    _ = fixture.world.call(&fixture.admin, item);
+    _ = fixture.harness.call(&fixture.admin, item);
     fixture
-        .world
+        .harness
         .call_ok(&fixture.admin, set_data_request(NODE, ""));
     for (request, is_allowed) in [
         (add_request(NODE, None), read && write),
@@ -234,38 +235,42 @@ fn check_all_operations(fixture: &mut AclFixture, case: &str, has: impl Fn(Perms
             Err(ErrorCode::NO_AUTH)
         };
         assert_eq!(
-            fixture.world.call(&asker, request).map(drop),
+            fixture.harness.call(&asker, request).map(drop),
             expected,
             "{case}"
         );
     }
     for request in unrestricted_requests() {
         let shown = format!("{case}: {}", request.op());
-        assert!(fixture.world.call(&asker, request).is_ok(), "{shown}");
+        assert!(fixture.harness.call(&asker, request).is_ok(), "{shown}");
     }
     check_events(fixture, case, has(Perms::READ));
 }
 
 fn check_events(fixture: &mut AclFixture, case: &str, may_read: bool) {
     let asker = fixture.requester.clone();
-    let events = |world: &mut StandaloneWorld| {
+    let events = |harness: &mut StandaloneHarness| {
         let to_asker = |effect: &Effect| match effect {
             Effect::Notify { conn, .. } => *conn == asker.conn,
             _ => false,
         };
-        world.take_effects().into_iter().filter(to_asker).count()
+        harness.take_effects().into_iter().filter(to_asker).count()
     };
     let recursive = add_watch_request("/", AddWatchMode::PersistentRecursive);
-    fixture.world.call_ok(&asker, recursive);
-    fixture.world.take_effects();
+    fixture.harness.call_ok(&asker, recursive);
+    fixture.harness.take_effects();
     for request in [
         set_data_request(NODE, "x"),
         delete_request(NODE),
         create_with_acl_request(NODE, "", fixture.acl.clone()),
     ] {
         let shown = format!("{case}: event of {}", request.op());
-        fixture.world.call_ok(&fixture.admin, request);
-        assert_eq!(events(&mut fixture.world), usize::from(may_read), "{shown}");
+        fixture.harness.call_ok(&fixture.admin, request);
+        assert_eq!(
+            events(&mut fixture.harness),
+            usize::from(may_read),
+            "{shown}"
+        );
     }
     let paths = || strings(&[NODE]);
     for (data, exist, child) in [
@@ -281,9 +286,13 @@ fn check_events(fixture: &mut AclFixture, case: &str, may_read: bool) {
             persistent: Some((vec![], vec![])),
         };
         let request = Request::SetWatches(watches);
-        fixture.world.call_ok(&asker, request);
+        fixture.harness.call_ok(&asker, request);
         let shown = format!("{case}: setWatches");
-        assert_eq!(events(&mut fixture.world), usize::from(may_read), "{shown}");
+        assert_eq!(
+            events(&mut fixture.harness),
+            usize::from(may_read),
+            "{shown}"
+        );
     }
 }
 
@@ -303,12 +312,12 @@ fn every_operation_is_authorized_as_the_table_says() {
 fn identities_end_with_the_connection_that_proved_them() {
     for perms in [1, 31] {
         let mut fixture = AclFixture::new(perms, ACL_IDENTITIES[1], false);
-        let moved = fixture.world.reconnect(&fixture.requester);
+        let moved = fixture.harness.reconnect(&fixture.requester);
         fixture.requester = moved;
         check_all_operations(&mut fixture, "moved", |_| false);
         let asker = fixture.requester.clone();
-        fixture.world.call_ok(&asker, add_auth_request("me:pw"));
-        fixture.world.call_ok(&asker, exists_request(NODE, false));
+        fixture.harness.call_ok(&asker, add_auth_request("me:pw"));
+        fixture.harness.call_ok(&asker, exists_request(NODE, false));
     }
 }
 
@@ -316,7 +325,7 @@ fn identities_end_with_the_connection_that_proved_them() {
 fn the_identities_of_tls_and_sasl_do_not_move_with_a_session() {
     for granted in ACL_IDENTITIES.into_iter().skip(6) {
         let mut fixture = AclFixture::new(31, granted, false);
-        fixture.requester = fixture.world.reconnect(&fixture.requester);
+        fixture.requester = fixture.harness.reconnect(&fixture.requester);
         check_all_operations(&mut fixture, "moved", |_| false);
     }
 }
@@ -331,9 +340,9 @@ fn the_super_users_of_tls_and_sasl_may_do_everything() {
         ("CN=super", "super", false),
     ] {
         let mut fixture = AclFixture::new(31, ACL_IDENTITIES[2], false);
-        fixture.world.subject = Some(subject.into());
-        fixture.requester = fixture.world.connect();
-        fixture.world.log_in_with_sasl(&fixture.requester, user);
+        fixture.harness.subject = Some(subject.into());
+        fixture.requester = fixture.harness.connect();
+        fixture.harness.log_in_with_sasl(&fixture.requester, user);
         check_all_operations(&mut fixture, subject, |_| is_super);
     }
 }
@@ -343,11 +352,11 @@ fn a_write_behind_an_uncommitted_set_acl_is_judged_by_the_new_acl() {
     let mut fixture = AclFixture::new(31, ACL_IDENTITIES[0], false);
     let read_only = vec![acl_entry(Perms::READ, "world", "anyone")];
     fixture
-        .world
+        .harness
         .send(&fixture.admin, set_acl_request(NODE, read_only));
     let write = set_data_request(NODE, "x");
     fixture
-        .world
+        .harness
         .assert_error(&fixture.requester, write, ErrorCode::NO_AUTH);
 }
 
@@ -364,11 +373,11 @@ fn a_failed_sasl_login_ends_as_the_settings_say() {
             .auth
             .enforced_schemes
             .extend(is_required.then(|| "sasl".into()));
-        let mut world = StandaloneWorld::with_config(config);
-        let client = world.connect();
-        world.take_effects();
-        world.send_sasl_outcome(&client, crate::SaslOutcome::Failed);
-        let effects = world.take_effects();
+        let mut harness = StandaloneHarness::with_config(config);
+        let client = harness.connect();
+        harness.take_effects();
+        harness.send_sasl_outcome(&client, crate::SaslOutcome::Failed);
+        let effects = harness.take_effects();
         let is_reply = |effect: &Effect| match effect {
             Effect::Reply { header, .. } => header.err == expected,
             _ => false,
@@ -393,7 +402,7 @@ fn every_client_may_do_everything_when_acls_are_skipped() {
 fn a_reconfig_is_refused_while_reconfig_is_disabled() {
     let mut fixture = AclFixture::new(31, ACL_IDENTITIES[0], false);
     let admin = fixture.admin.clone();
-    let reply = fixture.world.call(&admin, reconfig_request(None, None));
+    let reply = fixture.harness.call(&admin, reconfig_request(None, None));
     assert_eq!(reply, Err(ErrorCode::RECONFIG_DISABLED));
 }
 
@@ -403,7 +412,7 @@ fn only_an_administrator_of_every_znode_has_access_to_a_snapshot() {
     for granted @ (_, _, is_held) in ACL_IDENTITIES {
         for perms in [Perms::READ | Perms::WRITE, Perms::ADMIN] {
             let fixture = AclFixture::new(perms.0, granted, false);
-            let core = &fixture.world.server;
+            let core = &fixture.harness.server;
             let expected = TreeRights {
                 administers_every_znode: is_held && perms == Perms::ADMIN,
                 ..TreeRights::default()

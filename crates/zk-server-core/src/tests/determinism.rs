@@ -14,7 +14,7 @@ proptest! {
         let run = |scene: &RandomScenario| -> Vec<String> {
             let mut play = scene.start();
             while play.play_next() {}
-            let log = play.world.log.iter().map(|txn| format!("{txn:?}"));
+            let log = play.harness.log.iter().map(|txn| format!("{txn:?}"));
             log.chain(play.effects.iter().map(|effect| format!("{effect:?}"))).collect()
         };
         prop_assert_eq!(run(&scene), run(&scene));

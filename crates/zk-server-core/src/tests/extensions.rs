@@ -11,7 +11,7 @@ use zk_proto::{
     ReadOp, Reader, Request, Response, Stat, Take, Txn, TxnHeader, Zxid,
 };
 
-use super::standalone::{StandaloneClient, StandaloneWorld, recover};
+use super::standalone::{StandaloneClient, StandaloneHarness, recover};
 use super::{
     acl_entry, add_auth_request, create_op, create_request, create_with_acl_request,
     create_with_data_request, delete_request, exists_request, get_data_op, get_data_request,
@@ -78,20 +78,24 @@ fn remove_request(path: &str) -> Request {
 }
 
 /// Creates `/d`, and children whose names descend within each multi.
-fn world_with_children(count: usize) -> (StandaloneWorld, StandaloneClient) {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.create_all(&client, &["/d"]);
+fn harness_with_children(count: usize) -> (StandaloneHarness, StandaloneClient) {
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.create_all(&client, &["/d"]);
     for first in (0..count).step_by(1000) {
         let ops = (first..count.min(first + 1000))
             .rev()
             .map(|n| create_op(&format!("/d/{n:06}")));
-        world.call_ok(&client, Request::Multi(ops.collect()));
+        harness.call_ok(&client, Request::Multi(ops.collect()));
     }
-    (world, client)
+    (harness, client)
 }
 
-fn read_page(world: &mut StandaloneWorld, client: &StandaloneClient, page: &PageRequest) -> Page {
-    match world.call_ok(client, Request::Page(Box::new(page.clone()))) {
+fn read_page(
+    harness: &mut StandaloneHarness,
+    client: &StandaloneClient,
+    page: &PageRequest,
+) -> Page {
+    match harness.call_ok(client, Request::Page(Box::new(page.clone()))) {
         Response::Page(page) => *page,
         other => panic!("{other:?}"),
     }
@@ -99,13 +103,13 @@ fn read_page(world: &mut StandaloneWorld, client: &StandaloneClient, page: &Page
 
 #[test]
 fn keepers_requests_have_keepers_bytes() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_with_data_request("/a", ""));
-    world.call_ok(&client, create_with_data_request("/a/b", "x"));
-    let stat = |world: &StandaloneWorld, path| {
-        zk_proto::Record::to_bytes(&world.server.tree().get(path).unwrap().stat()).to_vec()
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_with_data_request("/a", ""));
+    harness.call_ok(&client, create_with_data_request("/a/b", "x"));
+    let stat = |harness: &StandaloneHarness, path| {
+        zk_proto::Record::to_bytes(&harness.server.tree().get(path).unwrap().stat()).to_vec()
     };
-    let (parent, child) = (stat(&world, "/a"), stat(&world, "/a/b"));
+    let (parent, child) = (stat(&harness, "/a"), stat(&harness, "/a/b"));
     let (path, one, none) = (&b"\0\0\0\x02/a"[..], &b"\0\0\0\x01"[..], &[0; 4][..]);
     let names = [one, one, b"b"].concat();
     for (op, request, reply) in [
@@ -127,32 +131,32 @@ fn keepers_requests_have_keepers_bytes() {
     ] {
         let request = Request::decode(OpCode(op), &mut Reader::new(&request.into()), 0).unwrap();
         let mut bytes = Vec::new();
-        world.call_ok(&client, request).encode(&mut bytes);
+        harness.call_ok(&client, request).encode(&mut bytes);
         assert_eq!(bytes, reply, "{op}");
     }
-    assert!(!world.has_node("/a"));
+    assert!(!harness.has_node("/a"));
 }
 
 #[test]
 fn only_a_connection_that_has_read_the_flags_gets_keepers_form_of_multi_read() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     let flags = || get_data_request("/keeper/feature_flags", false);
-    world.assert_no_node(&client, flags());
-    let mut world =
-        StandaloneWorld::with_config_change(|config| config.announces_keeper_features = true);
-    let (keeper, other) = (world.connect(), world.connect());
-    let Response::Data(bits, _) = world.call_ok(&keeper, flags()) else {
+    harness.assert_no_node(&client, flags());
+    let mut harness =
+        StandaloneHarness::with_config_change(|config| config.announces_keeper_features = true);
+    let (keeper, other) = (harness.connect(), harness.connect());
+    let Response::Data(bits, _) = harness.call_ok(&keeper, flags()) else {
         panic!()
     };
     assert_eq!(bits.unwrap()[..], [0b1111_1110, 0b0110_0010, 0, 0]);
-    world.assert_no_node(&keeper, exists_request("/keeper", false));
+    harness.assert_no_node(&keeper, exists_request("/keeper", false));
 
     let exists = ReadOp::Keeper(Box::new(exists_request("/a", true)));
     let list = ReadOp::Keeper(Box::new(list_request("/zookeeper", Some((true, true)))));
     let read =
         Request::MultiRead([vec![exists, list], vec![get_data_op("/a", false); 1500]].concat());
-    world.assert_error(&other, read.clone(), ErrorCode::MARSHALLING_ERROR);
-    let Response::Multi(results) = world.call_ok(&keeper, read) else {
+    harness.assert_error(&other, read.clone(), ErrorCode::MARSHALLING_ERROR);
+    let Response::Multi(results) = harness.call_ok(&keeper, read) else {
         panic!()
     };
     assert_eq!(
@@ -167,10 +171,10 @@ fn only_a_connection_that_has_read_the_flags_gets_keepers_form_of_multi_read() {
         results[1501],
         MultiResult::Extended(OpCode::GET_DATA, Err(ErrorCode::NO_NODE))
     );
-    world.send(&other, create_request("/a"));
-    world.flush();
+    harness.send(&other, create_request("/a"));
+    harness.flush();
     assert!(
-        world
+        harness
             .take_effects()
             .iter()
             .any(|effect| matches!(effect, Effect::Notify { .. }))
@@ -179,7 +183,7 @@ fn only_a_connection_that_has_read_the_flags_gets_keepers_form_of_multi_read() {
 
 #[test]
 fn pages_cover_each_child_once_although_their_last_children_are_deleted() {
-    let (mut world, client) = world_with_children(2500);
+    let (mut harness, client) = harness_with_children(2500);
     let mut request = PageRequest {
         path: "/d".into(),
         count_max: u32::MAX,
@@ -188,11 +192,11 @@ fn pages_cover_each_child_once_although_their_last_children_are_deleted() {
     };
     let mut names = Vec::new();
     loop {
-        let page = read_page(&mut world, &client, &request);
+        let page = read_page(&mut harness, &client, &request);
         assert!(page.children.len() <= 7000 / 11);
         names.extend(page.children.into_iter().map(|child| child.name));
         let Some(next) = page.next else { break };
-        world.call_ok(&client, delete_request(&format!("/d/{}", next.name)));
+        harness.call_ok(&client, delete_request(&format!("/d/{}", next.name)));
         request.after = Some(next);
     }
     assert_eq!(names, Vec::from_iter((0..2500).map(|n| format!("{n:06}"))));
@@ -200,11 +204,11 @@ fn pages_cover_each_child_once_although_their_last_children_are_deleted() {
 
 /// Returns the names in the page up to a child of `/d`, and whether it has earlier children.
 fn read_names_up_to(
-    world: &mut StandaloneWorld,
+    harness: &mut StandaloneHarness,
     client: &StandaloneClient,
     name: &str,
 ) -> (Vec<String>, bool) {
-    let page = read_page(world, client, &page_up_to(name));
+    let page = read_page(harness, client, &page_up_to(name));
     assert_eq!(page.next, None);
     let names = page.children.into_iter().map(|child| child.name);
     (names.collect(), page.has_earlier_children)
@@ -226,10 +230,10 @@ fn contender_name(number: usize) -> String {
 
 #[test]
 fn a_page_up_to_a_child_has_its_predecessors_and_reports_earlier_ones() {
-    let (mut world, client) = world_with_children(0);
-    assert_eq!(read_names_up_to(&mut world, &client, ""), (vec![], false));
+    let (mut harness, client) = harness_with_children(0);
+    assert_eq!(read_names_up_to(&mut harness, &client, ""), (vec![], false));
     for name in (0..30).map(contender_name) {
-        world.call_ok(&client, create_request(&format!("/d/{name}")));
+        harness.call_ok(&client, create_request(&format!("/d/{name}")));
     }
     for (up_to, numbers, has_earlier) in [
         (contender_name(0), 0..=0, false),
@@ -239,13 +243,13 @@ fn a_page_up_to_a_child_has_its_predecessors_and_reports_earlier_ones() {
         ("missing".into(), 21..=29, true),
     ] {
         let expected = (numbers.map(contender_name).collect(), has_earlier);
-        assert_eq!(read_names_up_to(&mut world, &client, &up_to), expected);
+        assert_eq!(read_names_up_to(&mut harness, &client, &up_to), expected);
     }
 }
 
 #[test]
 fn a_page_up_to_a_child_has_older_children_and_lower_numbers() {
-    let (mut world, client) = world_with_children(0);
+    let (mut harness, client) = harness_with_children(0);
     let children = [
         ("lock-0000000900", true),
         ("lock-0000000005", true),
@@ -257,23 +261,23 @@ fn a_page_up_to_a_child_has_older_children_and_lower_numbers() {
     ];
     let mut expected = Vec::new();
     for (name, is_listed) in children {
-        world.call_ok(&client, create_request(&format!("/d/{name}")));
+        harness.call_ok(&client, create_request(&format!("/d/{name}")));
         expected.extend(is_listed.then(|| String::from(name)));
     }
-    let listed = read_names_up_to(&mut world, &client, "lock-0000000005");
+    let listed = read_names_up_to(&mut harness, &client, "lock-0000000005");
     assert_eq!(listed, (expected, false));
 }
 
 #[test]
 #[ignore = "long: cargo xtask test slow"]
 fn a_page_up_to_a_child_has_a_cursor_if_too_many_children_follow() {
-    let (mut world, client) = world_with_children(1);
+    let (mut harness, client) = harness_with_children(1);
     for first in (0..210_000).step_by(1000) {
         let names = (first..first + 1000).map(contender_name);
         let ops = names.map(|name| create_op(&format!("/d/{name}")));
-        world.call_ok(&client, Request::Multi(ops.collect()));
+        harness.call_ok(&client, Request::Multi(ops.collect()));
     }
-    let page = read_page(&mut world, &client, &page_up_to("000000"));
+    let page = read_page(&mut harness, &client, &page_up_to("000000"));
     assert_eq!(page.children.len(), 1);
     assert!(page.next.is_some());
 }
@@ -281,8 +285,8 @@ fn a_page_up_to_a_child_has_a_cursor_if_too_many_children_follow() {
 #[test]
 #[ignore = "long: cargo xtask test slow"]
 fn the_search_for_a_deleted_cursor_continues_in_the_next_page() {
-    let (mut world, client) = world_with_children(250_000);
-    let czxid = world.server.tree().get("/d/249000").unwrap().stat().czxid;
+    let (mut harness, client) = harness_with_children(250_000);
+    let czxid = harness.server.tree().get("/d/249000").unwrap().stat().czxid;
     let (name, resume_at) = ("249998x".into(), "gone".into());
     let after = Some(zk_proto::PageCursor {
         czxid,
@@ -294,29 +298,29 @@ fn the_search_for_a_deleted_cursor_continues_in_the_next_page() {
         after,
         ..Default::default()
     };
-    let page = read_page(&mut world, &client, &request);
+    let page = read_page(&mut harness, &client, &request);
     assert_eq!(page.children, []);
     request.after = page.next;
-    let page = read_page(&mut world, &client, &request);
+    let page = read_page(&mut harness, &client, &request);
     assert_eq!((&*page.children[0].name, page.next), ("249999", None));
 
     // The searches of a write have a limit too.
-    world.assert_error(
+    harness.assert_error(
         &client,
         take_request("/d", "other", "/"),
         ErrorCode::NOT_EMPTY,
     );
-    world.assert_error(&client, remove_request("/d"), ErrorCode::NOT_EMPTY);
+    harness.assert_error(&client, remove_request("/d"), ErrorCode::NOT_EMPTY);
 }
 
 #[test]
 fn a_take_that_claims_copies_only_a_limited_list_of_names() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.create_all(&client, &["/q", "/claims", "/receipt"]);
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.create_all(&client, &["/q", "/claims", "/receipt"]);
     let large = "x".repeat(100_000);
-    world.call_ok(&client, create_with_data_request("/q/0000000000", &large));
+    harness.call_ok(&client, create_with_data_request("/q/0000000000", &large));
     let ops = (1..1_000).map(|number| create_op(&format!("/q/{number:010}")));
-    world.call_ok(&client, Request::Multi(ops.collect()));
+    harness.call_ok(&client, Request::Multi(ops.collect()));
     let take = extended(ExtendedOp::Take(Take {
         path: "/q".into(),
         prefix: String::new(),
@@ -326,63 +330,66 @@ fn a_take_that_claims_copies_only_a_limited_list_of_names() {
         claim_acl: Some(vec![acl_entry(Perms::ALL, "world", "anyone")]),
         receipt: "/receipt".into(),
     }));
-    world.call_ok(&client, take);
-    let stat = |path| world.server.tree().get(path).unwrap().stat();
+    harness.call_ok(&client, take);
+    let stat = |path| harness.server.tree().get(path).unwrap().stat();
     assert!(stat("/receipt").data_length < 4_200);
     assert!(stat("/claims").num_children > 100);
 }
 
 #[test]
 fn a_recursive_delete_is_one_ordinary_transaction() {
-    let (mut world, client) = world_with_children(20_000);
-    world.send(&client, create_request("/d/000007/outstanding"));
-    world.send(&client, remove_request("/d"));
-    world.flush();
-    world.flush();
-    let Txn::Multi(parts) = &world.log.last().unwrap().txn else {
+    let (mut harness, client) = harness_with_children(20_000);
+    harness.send(&client, create_request("/d/000007/outstanding"));
+    harness.send(&client, remove_request("/d"));
+    harness.flush();
+    harness.flush();
+    let Txn::Multi(parts) = &harness.log.last().unwrap().txn else {
         panic!()
     };
     assert_eq!(
         parts.iter().filter(|(op, _)| *op == OpCode::DELETE).count(),
         20_002
     );
-    assert_eq!(world.recover().tree.digest(), world.server.tree().digest());
-    assert!(!world.has_node("/d"));
+    assert_eq!(
+        harness.recover().tree.digest(),
+        harness.server.tree().digest()
+    );
+    assert!(!harness.has_node("/d"));
 }
 
 #[test]
 fn a_receipt_never_shows_data_to_more_clients() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, add_auth_request("me:pw"));
-    world.create_all(&client, &["/q", "/open"]);
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, add_auth_request("me:pw"));
+    harness.create_all(&client, &["/q", "/open"]);
     for path in ["/q/0000000000", "/private"] {
         let acl = vec![acl_entry(Perms::ALL, "auth", "")];
-        world.call_ok(&client, create_with_acl_request(path, "", acl));
+        harness.call_ok(&client, create_with_acl_request(path, "", acl));
     }
-    world.assert_error(
+    harness.assert_error(
         &client,
         add_request("/private", Some("/open")),
         ErrorCode::INVALID_ACL,
     );
-    world.assert_error(
+    harness.assert_error(
         &client,
         take_request("/q", "", "/open"),
         ErrorCode::INVALID_ACL,
     );
-    world.call_ok(&client, take_request("/q", "", "/private"));
+    harness.call_ok(&client, take_request("/q", "", "/private"));
 }
 
 #[test]
 fn the_audit_log_names_each_applied_change() {
-    let mut world = StandaloneWorld::with_config_change(|config| config.is_audited = true);
-    let client = world.connect();
-    world.create_all(&client, &["/a", "/a/b"]);
-    world.take_effects();
+    let mut harness = StandaloneHarness::with_config_change(|config| config.is_audited = true);
+    let client = harness.connect();
+    harness.create_all(&client, &["/a", "/a/b"]);
+    harness.take_effects();
     for request in [remove_request("/a"), add_request("/a", None)] {
-        world.send(&client, request);
+        harness.send(&client, request);
     }
-    world.flush();
-    let lines = world
+    harness.flush();
+    let lines = harness
         .take_effects()
         .into_iter()
         .filter_map(|effect| match effect {
@@ -404,9 +411,9 @@ fn the_audit_log_names_each_applied_change() {
 
 #[test]
 fn a_version_never_becomes_minus_one() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.create_all(&client, &["/a"]);
-    let mut record = world.log.last().unwrap().clone();
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.create_all(&client, &["/a"]);
+    let mut record = harness.log.last().unwrap().clone();
     record.header = TxnHeader {
         zxid: record.header.zxid.next(),
         op: OpCode::SET_DATA,
@@ -418,45 +425,46 @@ fn a_version_never_becomes_minus_one() {
         version: -2,
     };
     record.digest = None;
-    world.log.push(record);
+    harness.log.push(record);
     let config = CoreConfig::default();
-    let mut world = StandaloneWorld::from_recovered(config.clone(), recover(&config, &world.log));
-    let client = world.connect();
-    let response = world.call_ok(&client, set_data_request("/a", ""));
+    let mut harness =
+        StandaloneHarness::from_recovered(config.clone(), recover(&config, &harness.log));
+    let client = harness.connect();
+    let response = harness.call_ok(&client, set_data_request("/a", ""));
     assert!(matches!(response, Response::Stat(Stat { version: 0, .. })));
 }
 
 #[test]
 fn a_take_never_passes_a_child_that_was_put_back() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     let paths = [
         "/q/0000000007",
         "/q/0000000003",
         "/q/0000000004",
         "/q/0000000008",
     ];
-    world.create_all(&client, &["/q"]);
-    world.create_all(&client, &paths);
+    harness.create_all(&client, &["/q"]);
+    harness.create_all(&client, &paths);
     for path in &paths[1..3] {
-        world.assert_error(&client, take_request("/q", "", "/"), ErrorCode::NOT_EMPTY);
-        world.call_ok(&client, delete_request(path));
+        harness.assert_error(&client, take_request("/q", "", "/"), ErrorCode::NOT_EMPTY);
+        harness.call_ok(&client, delete_request(path));
     }
-    world.call_ok(&client, take_request("/q", "", "/"));
-    assert!(!world.has_node(paths[0]) && world.has_node(paths[3]));
+    harness.call_ok(&client, take_request("/q", "", "/"));
+    assert!(!harness.has_node(paths[0]) && harness.has_node(paths[3]));
 }
 
 #[test]
 fn children_that_a_filter_rejects_count_for_the_limit_of_a_multi_read() {
-    let mut world = StandaloneWorld::with_config_change(|config| {
+    let mut harness = StandaloneHarness::with_config_change(|config| {
         (
             config.announces_keeper_features,
             config.limits.multi_read_bytes_max,
         ) = (true, 20_000);
     });
-    let client = world.connect();
-    world.call_ok(&client, get_data_request("/keeper/feature_flags", false));
+    let client = harness.connect();
+    harness.call_ok(&client, get_data_request("/keeper/feature_flags", false));
     let creates = (0..1000).map(|n| create_op(&alloc::format!("/{n}")));
-    world.call_ok(&client, Request::Multi(creates.collect()));
+    harness.call_ok(&client, Request::Multi(creates.collect()));
     let (path, filter) = ("/".into(), ChildFilter::Ephemeral);
     let list = Request::List(List {
         path,
@@ -465,27 +473,27 @@ fn children_that_a_filter_rejects_count_for_the_limit_of_a_multi_read() {
         content: None,
     });
     let lists = |count| Request::MultiRead(vec![ReadOp::Keeper(Box::new(list.clone())); count]);
-    world.call_ok(&client, lists(4));
-    assert!(world.call(&client, lists(6)).is_err());
+    harness.call_ok(&client, lists(4));
+    assert!(harness.call(&client, lists(6)).is_err());
 }
 
 #[test]
 fn a_take_removes_no_more_than_its_client_can_receive() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     let data = ["x".repeat(600), "x".repeat(600), "x".repeat(1200)];
     for path in ["/q", "/receipt"] {
-        world.call_ok(&client, create_with_data_request(path, ""));
+        harness.call_ok(&client, create_with_data_request(path, ""));
     }
     for (number, data) in data.iter().enumerate() {
-        world.call_ok(
+        harness.call_ok(
             &client,
             create_with_data_request(&alloc::format!("/q/{number:010}"), data),
         );
     }
     for _ in 0..2 {
-        world.call_ok(&client, take_request("/q", "", "/receipt"));
+        harness.call_ok(&client, take_request("/q", "", "/receipt"));
     }
-    world.assert_error(
+    harness.assert_error(
         &client,
         take_request("/q", "", "/receipt"),
         ErrorCode::NOT_EMPTY,

@@ -4,7 +4,7 @@ use alloc::format;
 
 use zk_proto::ErrorCode;
 
-use super::standalone::{StandaloneClient, StandaloneWorld, configured_world};
+use super::standalone::{StandaloneClient, StandaloneHarness, configured_harness};
 use super::*;
 
 const LIMIT_BYTES: u64 = 400_000;
@@ -32,50 +32,51 @@ const LEAKS: [fn(&str) -> Request; 6] = [
 ];
 
 /// All writes are outstanding together.
-fn fill_tree(leak: fn(&str) -> Request) -> (StandaloneWorld, StandaloneClient) {
-    let (mut world, client) = configured_world(|config| config.limits.tree_bytes_max = LIMIT_BYTES);
-    world.call_ok(
+fn fill_tree(leak: fn(&str) -> Request) -> (StandaloneHarness, StandaloneClient) {
+    let (mut harness, client) =
+        configured_harness(|config| config.limits.tree_bytes_max = LIMIT_BYTES);
+    harness.call_ok(
         &client,
         create_with_data_request("/large", &"x".repeat(30_000)),
     );
-    world.create_all(&client, &["/a"]);
+    harness.create_all(&client, &["/a"]);
     for number in 0..3_200 {
-        world.send(&client, leak(&format!("/{number}")));
+        harness.send(&client, leak(&format!("/{number}")));
     }
-    world.flush();
-    world.take_effects();
-    (world, client)
+    harness.flush();
+    harness.take_effects();
+    (harness, client)
 }
 
 #[test]
 fn each_leak_ends_below_the_limit_and_a_delete_helps_at_once() {
     for leak in LEAKS {
-        let (mut world, client) = fill_tree(leak);
-        let bytes = world.server.tree().memory_bytes();
+        let (mut harness, client) = fill_tree(leak);
+        let bytes = harness.server.tree().memory_bytes();
         assert!(
             (LIMIT_BYTES * 89 / 100..LIMIT_BYTES).contains(&bytes),
             "{bytes}"
         );
-        assert_eq!(world.recover().tree.memory_bytes(), bytes);
-        world.assert_error(&client, leak("/further"), ErrorCode::QUOTA_EXCEEDED);
+        assert_eq!(harness.recover().tree.memory_bytes(), bytes);
+        harness.assert_error(&client, leak("/further"), ErrorCode::QUOTA_EXCEEDED);
 
-        let other = world.connect();
-        world.call_ok(&other, create_ephemeral_request("/lock"));
-        world.call_ok(&other, set_data_request("/large", &"y".repeat(30_000)));
-        world.call_ok(
+        let other = harness.connect();
+        harness.call_ok(&other, create_ephemeral_request("/lock"));
+        harness.call_ok(&other, set_data_request("/large", &"y".repeat(30_000)));
+        harness.call_ok(
             &other,
             Request::Multi([create_op("/b"), delete_op("/a")].into()),
         );
-        assert!(world.has_node("/b"));
+        assert!(harness.has_node("/b"));
 
-        world.send(&other, delete_request("/large"));
-        world.call_ok(&client, leak("/further"));
+        harness.send(&other, delete_request("/large"));
+        harness.call_ok(&client, leak("/further"));
     }
 }
 
 #[test]
 fn exchanging_acls_does_not_pass_the_limit() {
-    let (mut world, client) = fill_tree(LEAKS[1]);
+    let (mut harness, client) = fill_tree(LEAKS[1]);
     let acl = |number| {
         [
             Acl::open(),
@@ -83,12 +84,12 @@ fn exchanging_acls_does_not_pass_the_limit() {
         ]
         .to_vec()
     };
-    world.call_ok(&client, set_acl_request("/a", acl(0)));
+    harness.call_ok(&client, set_acl_request("/a", acl(0)));
     for number in 1..100 {
         for acl in [acl(0), acl(number)] {
-            world.send(&client, set_acl_request(&format!("/{number}"), acl));
+            harness.send(&client, set_acl_request(&format!("/{number}"), acl));
         }
     }
-    world.flush();
-    assert!(world.server.tree().memory_bytes() < LIMIT_BYTES);
+    harness.flush();
+    assert!(harness.server.tree().memory_bytes() < LIMIT_BYTES);
 }

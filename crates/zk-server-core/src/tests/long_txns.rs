@@ -2,27 +2,26 @@
 //! it.
 
 use alloc::boxed::Box;
-use alloc::format;
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 
 use zk_proto::{
     ErrorCode, OpCode, PageRequest, ReplyHeader, Request, Response, Stat, Txn, Xid, Zxid,
 };
 
-use super::standalone::{StandaloneClient, StandaloneWorld, decode_response, incoming_request};
+use super::standalone::{StandaloneClient, StandaloneHarness, decode_response, incoming_request};
 use super::{
     create_ephemeral_request, create_op, create_request, delete_op, delete_request, exists_request,
     get_children_request, get_data_request, set_data_op, set_data_request, strings,
 };
 use crate::{CoreConfig, Effect, Input};
 
-/// A world with the znodes `/p/a` and `/other`.
-fn world_with_nodes() -> (StandaloneWorld, StandaloneClient, StandaloneClient) {
-    let (mut world, writer, reader) = StandaloneWorld::with_two_clients();
-    world.create_all(&writer, &["/p", "/p/a", "/other"]);
-    world.take_effects();
-    (world, writer, reader)
+/// A harness with the znodes `/p/a` and `/other`.
+fn harness_with_nodes() -> (StandaloneHarness, StandaloneClient, StandaloneClient) {
+    let (mut harness, writer, reader) = StandaloneHarness::with_two_clients();
+    harness.create_all(&writer, &["/p", "/p/a", "/other"]);
+    harness.take_effects();
+    (harness, writer, reader)
 }
 
 /// A multi that changes `/p`, `/p/a`, `/p/b` and `/p/c`.
@@ -38,10 +37,10 @@ fn multi_request() -> Request {
 
 /// The replies that a connection has received since the last call.
 fn take_replies(
-    world: &mut StandaloneWorld,
+    harness: &mut StandaloneHarness,
     client: &StandaloneClient,
 ) -> Vec<(Xid, Zxid, ErrorCode)> {
-    let effects = world.take_effects().into_iter();
+    let effects = harness.take_effects().into_iter();
     let replies = effects.filter_map(|effect| match effect {
         Effect::Reply { conn, header, .. } if conn == client.conn => {
             Some((header.xid, header.zxid, header.err))
@@ -53,14 +52,14 @@ fn take_replies(
 
 #[test]
 fn clients_read_while_a_long_transaction_is_prepared() {
-    let (mut world, writer, reader) = world_with_nodes();
-    let before = world.server.last_zxid();
-    world.runs_single_turns = true;
-    world.send(&writer, multi_request());
+    let (mut harness, writer, reader) = harness_with_nodes();
+    let before = harness.server.last_zxid();
+    harness.runs_single_turns = true;
+    harness.send(&writer, multi_request());
     let mut chunks = 0;
-    while world.server.has_long_txn() {
-        let xid = world.send(&reader, get_data_request("/p/a", false));
-        let read = take_replies(&mut world, &reader);
+    while harness.server.has_long_txn() {
+        let xid = harness.send(&reader, get_data_request("/p/a", false));
+        let read = take_replies(&mut harness, &reader);
         assert_eq!(read, [(xid, before, ErrorCode::OK)]);
         chunks += 1;
     }
@@ -69,31 +68,31 @@ fn clients_read_while_a_long_transaction_is_prepared() {
 
 #[test]
 fn a_long_transaction_is_seen_as_a_whole_or_not_at_all() {
-    let (mut world, writer, _) = world_with_nodes();
-    let mut readers: Vec<_> = (0..20).map(|_| world.connect()).collect();
-    world.send(&writer, multi_request());
-    world.finish_work();
-    let before = world.server.last_zxid();
-    world.take_effects();
-    world.runs_single_turns = true;
-    world.flush();
+    let (mut harness, writer, _) = harness_with_nodes();
+    let mut readers: Vec<_> = (0..20).map(|_| harness.connect()).collect();
+    harness.send(&writer, multi_request());
+    harness.finish_work();
+    let before = harness.server.last_zxid();
+    harness.take_effects();
+    harness.runs_single_turns = true;
+    harness.flush();
     let mut asked = Vec::new();
-    while world.server.has_long_txn() {
+    while harness.server.has_long_txn() {
         assert!(
-            world
+            harness
                 .server
                 .view_between_txns()
                 .is_none_or(|view| view.zxid > before)
         );
         let reader = readers.pop().unwrap();
-        world.send(&reader, get_data_request("/other", false));
-        world.send(&reader, get_children_request("/p", false));
-        world.send(&reader, exists_request("/p/c", false));
+        harness.send(&reader, get_data_request("/other", false));
+        harness.send(&reader, get_children_request("/p", false));
+        harness.send(&reader, exists_request("/p/c", false));
         asked.push(reader);
     }
-    world.finish_work();
+    harness.finish_work();
     assert!(asked.len() >= 3, "{}", asked.len());
-    let done = world.take_effects();
+    let done = harness.take_effects();
     for reader in asked {
         let answers = done.iter().filter_map(|effect| match effect {
             Effect::Reply {
@@ -143,23 +142,23 @@ fn a_read_during_a_long_transaction_shows_one_state_and_its_watch_misses_no_chan
     ];
     let mut early_reads = 0;
     for (turns, path) in (0..8).flat_map(|turns| paths.map(|path| (turns, path))) {
-        let (mut world, writer, reader) = world_with_nodes();
-        world.create_all(&writer, &["/q", "/q/gone"]);
-        let stat_now = |world: &StandaloneWorld| Some(world.server.tree().get(path)?.stat());
-        let zxid_before = world.server.last_zxid();
-        let stat_before = stat_now(&world);
-        world.send(&writer, Request::Multi(ops.to_vec()));
-        world.finish_work();
-        world.runs_single_turns = true;
-        world.flush();
-        (0..turns).for_each(|_| world.handle_input(Input::Tick));
-        world.take_effects();
-        world.send(&reader, exists_request(path, true));
-        world.finish_work();
+        let (mut harness, writer, reader) = harness_with_nodes();
+        harness.create_all(&writer, &["/q", "/q/gone"]);
+        let stat_now = |harness: &StandaloneHarness| Some(harness.server.tree().get(path)?.stat());
+        let zxid_before = harness.server.last_zxid();
+        let stat_before = stat_now(&harness);
+        harness.send(&writer, Request::Multi(ops.to_vec()));
+        harness.finish_work();
+        harness.runs_single_turns = true;
+        harness.flush();
+        (0..turns).for_each(|_| harness.handle_input(Input::Tick));
+        harness.take_effects();
+        harness.send(&reader, exists_request(path, true));
+        harness.finish_work();
 
         let mut seen = None;
         let mut has_event = false;
-        for effect in world.take_effects() {
+        for effect in harness.take_effects() {
             match effect {
                 Effect::Reply {
                     conn,
@@ -177,7 +176,7 @@ fn a_read_during_a_long_transaction_shows_one_state_and_its_watch_misses_no_chan
         let expected = if is_early {
             stat_before
         } else {
-            stat_now(&world)
+            stat_now(&harness)
         };
         assert_eq!(
             response,
@@ -187,7 +186,7 @@ fn a_read_during_a_long_transaction_shows_one_state_and_its_watch_misses_no_chan
         let mzxid = |stat: Option<Stat>| stat.map(|stat| stat.mzxid);
         assert_eq!(
             has_event,
-            mzxid(expected) != mzxid(stat_now(&world)),
+            mzxid(expected) != mzxid(stat_now(&harness)),
             "{turns} {path}"
         );
         early_reads += usize::from(is_early && has_event);
@@ -211,46 +210,46 @@ fn a_read_waits_for_at_most_one_of_many_long_transactions() {
         (exists_request("/p/missing", false), 1),
     ];
     for (read, awaited_txns) in reads {
-        let (mut world, writer, reader) = world_with_nodes();
-        let before = world.server.last_zxid();
+        let (mut harness, writer, reader) = harness_with_nodes();
+        let before = harness.server.last_zxid();
         for multi in 0..5 {
             let ops = (0..4).map(|index| create_op(&format!("/p/{multi}-{index}")));
-            world.send(&writer, Request::Multi(ops.collect()));
+            harness.send(&writer, Request::Multi(ops.collect()));
         }
-        world.finish_work();
-        world.runs_single_turns = true;
-        world.flush();
-        world.handle_input(Input::Tick);
-        world.send(&reader, read);
-        world.finish_work();
-        let [(_, zxid, _)] = take_replies(&mut world, &reader)[..] else {
+        harness.finish_work();
+        harness.runs_single_turns = true;
+        harness.flush();
+        harness.handle_input(Input::Tick);
+        harness.send(&reader, read);
+        harness.finish_work();
+        let [(_, zxid, _)] = take_replies(&mut harness, &reader)[..] else {
             panic!("expected one reply");
         };
         assert_eq!(zxid.0 - before.0, awaited_txns);
-        assert_eq!(world.server.last_zxid().0 - before.0, 5);
+        assert_eq!(harness.server.last_zxid().0 - before.0, 5);
     }
 }
 
 #[test]
 fn writes_wait_for_a_long_transaction_in_the_order_in_which_they_came() {
-    let (mut world, writer, other) = world_with_nodes();
-    world.runs_single_turns = true;
-    world.send(&writer, multi_request());
-    let set = world.send(&other, set_data_request("/p/c", "new"));
-    let read = world.send(&other, get_data_request("/p/c", false));
-    assert!(world.server.has_long_txn());
-    world.finish_work();
-    world.flush();
-    world.finish_work();
-    let xids = take_replies(&mut world, &other).into_iter();
+    let (mut harness, writer, other) = harness_with_nodes();
+    harness.runs_single_turns = true;
+    harness.send(&writer, multi_request());
+    let set = harness.send(&other, set_data_request("/p/c", "new"));
+    let read = harness.send(&other, get_data_request("/p/c", false));
+    assert!(harness.server.has_long_txn());
+    harness.finish_work();
+    harness.flush();
+    harness.finish_work();
+    let xids = take_replies(&mut harness, &other).into_iter();
     let xids: Vec<_> = xids.map(|(xid, _, err)| (xid, err)).collect();
     assert_eq!(xids, [(set, ErrorCode::OK), (read, ErrorCode::OK)]);
-    assert!(world.server.is_idle());
+    assert!(harness.server.is_idle());
 }
 
 #[test]
 fn requests_after_a_long_transaction_of_the_same_client_keep_their_order() {
-    let (mut world, writer, _) = world_with_nodes();
+    let (mut harness, writer, _) = harness_with_nodes();
     let requests = [
         get_data_request("/p/a", false),
         multi_request(),
@@ -260,61 +259,61 @@ fn requests_after_a_long_transaction_of_the_same_client_keep_their_order() {
     ];
     let requests = (1..).map(Xid).zip(requests);
     let requests = requests.map(|(xid, request)| incoming_request(xid, request));
-    world.send_batch(&writer, requests.collect());
-    world.flush();
-    world.flush();
-    let answers = take_replies(&mut world, &writer).into_iter();
+    harness.send_batch(&writer, requests.collect());
+    harness.flush();
+    harness.flush();
+    let answers = take_replies(&mut harness, &writer).into_iter();
     let answers: Vec<_> = answers.map(|(xid, ..)| xid.0).collect();
     assert_eq!(answers, [1, 2, 3, 4, 5]);
 }
 
 #[test]
 fn a_client_that_disconnects_during_a_long_transaction_leaves_nothing_behind() {
-    let (mut world, writer, reader) = world_with_nodes();
-    world.runs_single_turns = true;
-    world.send(&writer, multi_request());
-    world.send(&reader, set_data_request("/other", "new"));
+    let (mut harness, writer, reader) = harness_with_nodes();
+    harness.runs_single_turns = true;
+    harness.send(&writer, multi_request());
+    harness.send(&reader, set_data_request("/other", "new"));
     for client in [&reader, &writer] {
-        world.disconnect(client.conn);
+        harness.disconnect(client.conn);
     }
-    world.finish_work();
-    world.flush();
-    world.finish_work();
-    assert_eq!(world.server.outstanding_count(), 0);
-    assert!(world.server.is_idle());
-    assert!(world.has_node("/p/c"));
+    harness.finish_work();
+    harness.flush();
+    harness.finish_work();
+    assert_eq!(harness.server.outstanding_count(), 0);
+    assert!(harness.server.is_idle());
+    assert!(harness.has_node("/p/c"));
 }
 
 const EPHEMERALS: [&str; 4] = ["/p/1", "/p/2", "/p/3", "/p/4"];
 
-fn create_ephemerals(world: &mut StandaloneWorld, owner: &StandaloneClient) {
+fn create_ephemerals(harness: &mut StandaloneHarness, owner: &StandaloneClient) {
     for path in EPHEMERALS {
-        world.call_ok(owner, create_ephemeral_request(path));
+        harness.call_ok(owner, create_ephemeral_request(path));
     }
 }
 
 #[test]
 fn all_ephemerals_of_a_session_disappear_at_the_same_moment() {
-    let (mut world, owner, _) = world_with_nodes();
-    create_ephemerals(&mut world, &owner);
-    let mut readers: Vec<_> = (0..40).map(|_| world.connect()).collect();
-    let before = world.server.last_zxid();
-    world.runs_single_turns = true;
-    world.send(&owner, Request::CloseSession);
-    world.finish_work();
-    world.flush();
-    world.take_effects();
+    let (mut harness, owner, _) = harness_with_nodes();
+    create_ephemerals(&mut harness, &owner);
+    let mut readers: Vec<_> = (0..40).map(|_| harness.connect()).collect();
+    let before = harness.server.last_zxid();
+    harness.runs_single_turns = true;
+    harness.send(&owner, Request::CloseSession);
+    harness.finish_work();
+    harness.flush();
+    harness.take_effects();
     let mut asked = Vec::new();
-    while world.server.has_long_txn() {
+    while harness.server.has_long_txn() {
         // The first reads come before the deletion of their znodes.
         for path in EPHEMERALS.into_iter().rev() {
             let reader = readers.pop().unwrap();
-            world.send(&reader, get_data_request(path, false));
+            harness.send(&reader, get_data_request(path, false));
             asked.push(reader.conn);
         }
     }
-    world.finish_work();
-    let done = world.take_effects();
+    harness.finish_work();
+    let done = harness.take_effects();
     let replies = done.iter().filter_map(|effect| match effect {
         Effect::Reply { conn, header, .. } if asked.contains(conn) => Some(header),
         _ => None,
@@ -327,26 +326,26 @@ fn all_ephemerals_of_a_session_disappear_at_the_same_moment() {
 
 #[test]
 fn sessions_that_expire_together_end_one_after_the_other() {
-    let (mut world, first, second) = world_with_nodes();
-    create_ephemerals(&mut world, &first);
+    let (mut harness, first, second) = harness_with_nodes();
+    create_ephemerals(&mut harness, &first);
     for path in ["/5", "/6"] {
-        world.call_ok(&second, create_ephemeral_request(path));
+        harness.call_ok(&second, create_ephemeral_request(path));
     }
     // This ephemeral is in the tree, and pending transactions delete it and create it again.
-    world.send(&second, delete_request("/5"));
-    world.send(&second, create_ephemeral_request("/5"));
-    world.advance_time(60_000);
-    world.flush();
-    let txns = world.log.iter().map(|record| &record.txn);
+    harness.send(&second, delete_request("/5"));
+    harness.send(&second, create_ephemeral_request("/5"));
+    harness.advance_time(60_000);
+    harness.flush();
+    let txns = harness.log.iter().map(|record| &record.txn);
     let listed = txns.filter_map(|txn| match txn {
         Txn::CloseSession { paths } => paths.as_deref(),
         _ => None,
     });
     let listed: Vec<_> = listed.collect();
     assert_eq!(listed, [strings(&EPHEMERALS), strings(&["/5", "/6"])]);
-    assert_eq!(world.server.sessions().count(), 0);
-    assert_eq!(world.server.tree().ephemeral_count(), 0);
-    assert!(world.server.is_idle());
+    assert_eq!(harness.server.sessions().count(), 0);
+    assert_eq!(harness.server.tree().ephemeral_count(), 0);
+    assert!(harness.server.is_idle());
 }
 
 /// The disk is slow, and one sync covers a long transaction and the one after it. The second one is
@@ -355,25 +354,25 @@ fn sessions_that_expire_together_end_one_after_the_other() {
 fn nothing_is_applied_while_the_end_of_a_session_is_prepared() {
     let tick = CoreConfig::default().tick;
     for quarters in 0..100 {
-        let (mut world, owner, writer) = world_with_nodes();
-        create_ephemerals(&mut world, &owner);
-        world.send(&writer, multi_request());
-        world.send(&writer, create_request("/p/later"));
+        let (mut harness, owner, writer) = harness_with_nodes();
+        create_ephemerals(&mut harness, &owner);
+        harness.send(&writer, multi_request());
+        harness.send(&writer, create_request("/p/later"));
         for _ in 0..quarters {
-            world.now.monotonic += tick / 4;
-            world.handle_input(Input::Tick);
+            harness.now.monotonic += tick / 4;
+            harness.handle_input(Input::Tick);
         }
-        world.runs_single_turns = true;
-        world.flush();
-        assert!(world.server.has_long_txn());
-        world.now.monotonic += tick / 2;
-        world.finish_work();
-        world.runs_single_turns = false;
-        world.advance_time(60_000);
-        world.flush();
-        world.advance_time(60_000);
-        assert!(world.has_node("/p/later"));
-        assert_eq!(world.server.tree().ephemeral_count(), 0);
-        assert!(world.server.is_idle());
+        harness.runs_single_turns = true;
+        harness.flush();
+        assert!(harness.server.has_long_txn());
+        harness.now.monotonic += tick / 2;
+        harness.finish_work();
+        harness.runs_single_turns = false;
+        harness.advance_time(60_000);
+        harness.flush();
+        harness.advance_time(60_000);
+        assert!(harness.has_node("/p/later"));
+        assert_eq!(harness.server.tree().ephemeral_count(), 0);
+        assert!(harness.server.is_idle());
     }
 }

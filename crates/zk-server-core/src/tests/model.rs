@@ -17,7 +17,7 @@ use zk_model::{
 };
 use zk_proto::{CreateMode, EventType, Request, Xid, Zxid};
 
-use super::standalone::{StandaloneClient, StandaloneWorld};
+use super::standalone::{StandaloneClient, StandaloneHarness};
 use super::{
     check_op, create_ephemeral_request, create_mode_op, create_mode_request, delete_op,
     exists_request, get_children_request, get_data_request, set_data_op,
@@ -44,10 +44,10 @@ pub(super) fn random_scenario() -> impl Strategy<Value = RandomScenario> {
 
 impl RandomScenario {
     pub(super) fn start(&self) -> ScenarioRun {
-        let mut world = StandaloneWorld::new();
-        let clients: Vec<StandaloneClient> = (0..CLIENT_COUNT).map(|_| world.connect()).collect();
+        let mut harness = StandaloneHarness::new();
+        let clients: Vec<StandaloneClient> = (0..CLIENT_COUNT).map(|_| harness.connect()).collect();
         ScenarioRun {
-            world,
+            harness,
             clients,
             actions: self.0.clone().into_iter(),
             replies: ExpectedReplies::default(),
@@ -60,7 +60,7 @@ impl RandomScenario {
 }
 
 pub(super) struct ScenarioRun {
-    pub(super) world: StandaloneWorld,
+    pub(super) harness: StandaloneHarness,
     /// All effects so far, except appends.
     pub(super) effects: Vec<Effect>,
     clients: Vec<StandaloneClient>,
@@ -78,7 +78,7 @@ impl ScenarioRun {
     /// Plays one action. Returns `false` after the last one, when everything is flushed.
     pub(super) fn play_next(&mut self) -> bool {
         let Some((who, what, path, argument, bits)) = self.actions.next() else {
-            self.world.flush();
+            self.harness.flush();
             self.check_effects();
             return false;
         };
@@ -141,29 +141,29 @@ impl ScenarioRun {
             13 => self.read(&client, get_children_request(path, false)),
             14 => {
                 let last = self.logged_zxid();
-                let first = self.world.server.last_zxid();
+                let first = self.harness.server.last_zxid();
                 let zxid = Zxid(i64::midpoint(first.0, last.0));
-                self.world.handle_input(Input::Flushed { zxid });
+                self.harness.handle_input(Input::Flushed { zxid });
             }
-            15 => self.world.flush(),
+            15 => self.harness.flush(),
             16 => {
-                self.clients[who] = self.world.reconnect(&client);
+                self.clients[who] = self.harness.reconnect(&client);
             }
             _ if argument == 0 => self.replace_session(who),
-            _ => self.world.advance_time(50),
+            _ => self.harness.advance_time(50),
         }
         self.check_effects();
         true
     }
 
     fn logged_zxid(&self) -> Zxid {
-        self.world.log.last().unwrap().header.zxid
+        self.harness.log.last().unwrap().header.zxid
     }
 
     fn write(&mut self, client: &StandaloneClient, request: Request) {
         let context = TxnContext {
             zxid: self.logged_zxid().next(),
-            time_ms: self.world.now.wall_ms,
+            time_ms: self.harness.now.wall_ms,
             session: client.session,
             extended_types: false,
             is_local: false,
@@ -172,7 +172,7 @@ impl ScenarioRun {
         self.replies.expect_write(xid, request, context);
         // The model needs the order of sending, but a write waits for reads that set a watch.
         if context.zxid > self.logged_zxid() {
-            self.world.flush();
+            self.harness.flush();
         }
     }
 
@@ -182,7 +182,7 @@ impl ScenarioRun {
     }
 
     fn send(&mut self, client: &StandaloneClient, request: Request) -> Xid {
-        let xid = self.world.send(client, request);
+        let xid = self.harness.send(client, request);
         self.senders.insert(xid, client.clone());
         xid
     }
@@ -191,13 +191,13 @@ impl ScenarioRun {
     fn replace_session(&mut self, who: usize) {
         let client = self.clients[who].clone();
         self.write(&client, Request::CloseSession);
-        self.world.flush();
+        self.harness.flush();
         self.check_effects();
-        self.clients[who] = self.world.connect();
+        self.clients[who] = self.harness.connect();
     }
 
     fn check_effects(&mut self) {
-        for effect in self.world.take_effects() {
+        for effect in self.harness.take_effects() {
             match &effect {
                 Effect::Reply {
                     conn,
@@ -283,9 +283,9 @@ proptest! {
             let conn = play.senders[&xid].conn;
             prop_assert!(play.clients.iter().all(|client| client.conn != conn));
         }
-        prop_assert!(play.world.server.is_idle());
-        let recovered = play.world.recover();
+        prop_assert!(play.harness.server.is_idle());
+        let recovered = play.harness.recover();
         prop_assert_eq!(recovered.digest_mismatches, 0);
-        prop_assert_eq!(recovered.tree.digest(), play.world.server.tree().digest());
+        prop_assert_eq!(recovered.tree.digest(), play.harness.server.tree().digest());
     }
 }

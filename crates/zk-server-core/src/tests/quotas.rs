@@ -1,25 +1,24 @@
 //! Quotas: the server reports writes that exceed a quota, and refuses them if the quota is hard.
 //! Pending writes count, too.
 
-use alloc::format;
 use alloc::string::String;
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 
 use proptest::prelude::*;
 use zk_proto::{Create, CreateMode, ErrorCode, MultiOp, MultiResult, OpCode, Request, Response};
 
-use super::standalone::{StandaloneClient, StandaloneWorld, configured_world};
+use super::standalone::{StandaloneClient, StandaloneHarness, configured_harness};
 use super::{
     create_ephemeral_request, create_op, create_request, create_with_data_request,
     create_with_op_code, delete_op, delete_request, set_data_request,
 };
 use crate::Effect;
 
-fn world_with_client(enforce_quota: bool) -> (StandaloneWorld, StandaloneClient) {
-    let (mut world, client) = configured_world(|config| config.enforce_quota = enforce_quota);
-    world.create_all(&client, &["/a", "/zookeeper/quota/a"]);
-    (world, client)
+fn harness_with_client(enforce_quota: bool) -> (StandaloneHarness, StandaloneClient) {
+    let (mut harness, client) = configured_harness(|config| config.enforce_quota = enforce_quota);
+    harness.create_all(&client, &["/a", "/zookeeper/quota/a"]);
+    (harness, client)
 }
 
 fn quota_node_requests(path: &str, limits: &str) -> [Request; 2] {
@@ -29,35 +28,35 @@ fn quota_node_requests(path: &str, limits: &str) -> [Request; 2] {
     })
 }
 
-fn quota_world(limits: &str, enforce_quota: bool) -> (StandaloneWorld, StandaloneClient) {
-    let (mut world, client) = world_with_client(enforce_quota);
+fn quota_harness(limits: &str, enforce_quota: bool) -> (StandaloneHarness, StandaloneClient) {
+    let (mut harness, client) = harness_with_client(enforce_quota);
     for request in quota_node_requests("/a", limits) {
-        world.call_ok(&client, request);
+        harness.call_ok(&client, request);
     }
-    (world, client)
+    (harness, client)
 }
 
-fn take_warnings(world: &mut StandaloneWorld) -> Vec<String> {
-    let text = world.take_effect_lines().into_iter();
+fn take_warnings(harness: &mut StandaloneHarness) -> Vec<String> {
+    let text = harness.take_effect_lines().into_iter();
     text.filter(|line| line.contains("quota")).collect()
 }
 
 /// Sends all requests before any of them is applied. Returns the error codes of the replies.
 fn send_pipelined(
-    world: &mut StandaloneWorld,
+    harness: &mut StandaloneHarness,
     client: &StandaloneClient,
     requests: Vec<Request>,
 ) -> Vec<ErrorCode> {
-    world.take_effects();
+    harness.take_effects();
     for request in requests {
-        world.send(client, request);
+        harness.send(client, request);
     }
-    world.flush();
+    harness.flush();
     let code = |effect: &Effect| match effect {
         Effect::Reply { header, .. } => Some(header.err),
         _ => None,
     };
-    world.effects.iter().filter_map(code).collect()
+    harness.effects.iter().filter_map(code).collect()
 }
 
 const HARD_LIMITS: &str = "count=-1,bytes=-1=;byteHardLimit=10;countHardLimit=3";
@@ -66,77 +65,83 @@ const QUOTA_EXCEEDED: ErrorCode = ErrorCode::QUOTA_EXCEEDED;
 
 #[test]
 fn malformed_quota_limits_are_ignored() {
-    let (mut world, client) = quota_world("three", true);
-    world.call_ok(&client, create_request("/a/b"));
-    assert_eq!(take_warnings(&mut world), [""; 0]);
+    let (mut harness, client) = quota_harness("three", true);
+    harness.call_ok(&client, create_request("/a/b"));
+    assert_eq!(take_warnings(&mut harness), [""; 0]);
 }
 
 #[test]
 fn the_text_of_a_quota_must_be_short() {
-    let (mut world, client) = quota_world(HARD_LIMITS, true);
+    let (mut harness, client) = quota_harness(HARD_LIMITS, true);
     let long = format!("{HARD_LIMITS};{}", "x=1;".repeat(60));
-    world.take_effects();
+    harness.take_effects();
     for name in ["limits", "stats"] {
         let path = format!("/zookeeper/quota/a/zookeeper_{name}");
         let request = set_data_request(&path, &long);
-        world.assert_error(&client, request, ErrorCode::BAD_ARGUMENTS);
+        harness.assert_error(&client, request, ErrorCode::BAD_ARGUMENTS);
         let path = format!("/zookeeper/quota/zookeeper_{name}");
         let request = create_with_data_request(&path, &long);
-        world.assert_error(&client, request, ErrorCode::BAD_ARGUMENTS);
+        harness.assert_error(&client, request, ErrorCode::BAD_ARGUMENTS);
     }
-    let lines = world.take_effect_lines();
+    let lines = harness.take_effect_lines();
     let lines = lines
         .iter()
         .filter(|line| line.ends_with("reached bytes of a quota's text"));
     assert_eq!(lines.count(), 4);
-    world
+    harness
         .call(&client, set_data_request("/a", &long))
         .unwrap_err();
-    world.call_ok(&client, create_with_data_request("/b", &long));
+    harness.call_ok(&client, create_with_data_request("/b", &long));
 }
 
 #[test]
 fn a_hard_quota_refuses_writes_that_would_exceed_it() {
-    let (mut world, client) = quota_world(HARD_LIMITS, true);
-    world.create_all(&client, &["/a/b", "/a/c"]);
-    world.call_ok(&client, set_data_request("/a/b", "0123456789"));
-    assert_eq!(take_warnings(&mut world), [""; 0]);
+    let (mut harness, client) = quota_harness(HARD_LIMITS, true);
+    harness.create_all(&client, &["/a/b", "/a/c"]);
+    harness.call_ok(&client, set_data_request("/a/b", "0123456789"));
+    assert_eq!(take_warnings(&mut harness), [""; 0]);
     for request in [
         create_request("/a/d"),
         set_data_request("/a/b", "0123456789x"),
     ] {
-        world.assert_error(&client, request, QUOTA_EXCEEDED);
+        harness.assert_error(&client, request, QUOTA_EXCEEDED);
     }
     let expected = [
         "quota of /a: 4 Nodes, limit 3 refused",
         "quota of /a: 11 Bytes, limit 10 refused",
     ];
-    assert_eq!(take_warnings(&mut world), expected);
-    world.call_ok(&client, set_data_request("/a/b", "9876543210"));
-    assert_eq!(world.server.counters().quota_refused, 2);
-    let reply = world.call(&client, Request::Multi(vec![create_op("/a/d")]));
+    assert_eq!(take_warnings(&mut harness), expected);
+    harness.call_ok(&client, set_data_request("/a/b", "9876543210"));
+    assert_eq!(harness.server.counters().quota_refused, 2);
+    let reply = harness.call(&client, Request::Multi(vec![create_op("/a/d")]));
     let results = vec![MultiResult::Error(QUOTA_EXCEEDED)];
     assert_eq!(reply, Ok(Response::Multi(results)));
 }
 
 #[test]
 fn soft_quotas_and_quotas_that_are_not_enforced_refuse_nothing() {
-    let (mut world, client) = quota_world("count=1,bytes=-1", true);
-    world.take_effects();
-    world.call_ok(&client, create_request("/a/b"));
-    assert_eq!(take_warnings(&mut world), ["quota of /a: 2 Nodes, limit 1"]);
-    assert_eq!(world.server.counters().quota_warnings, 1);
-    let (mut world, client) = quota_world(HARD_LIMITS, false);
+    let (mut harness, client) = quota_harness("count=1,bytes=-1", true);
+    harness.take_effects();
+    harness.call_ok(&client, create_request("/a/b"));
+    assert_eq!(
+        take_warnings(&mut harness),
+        ["quota of /a: 2 Nodes, limit 1"]
+    );
+    assert_eq!(harness.server.counters().quota_warnings, 1);
+    let (mut harness, client) = quota_harness(HARD_LIMITS, false);
     for child in 0..3 {
-        world.call_ok(&client, create_request(&format!("/a/{child}")));
+        harness.call_ok(&client, create_request(&format!("/a/{child}")));
     }
-    assert_eq!(take_warnings(&mut world), ["quota of /a: 4 Nodes, limit 3"]);
-    assert_eq!(world.server.counters().quota_refused, 0);
+    assert_eq!(
+        take_warnings(&mut harness),
+        ["quota of /a: 4 Nodes, limit 3"]
+    );
+    assert_eq!(harness.server.counters().quota_refused, 0);
 }
 
 #[test]
 fn pending_writes_count_towards_the_quota() {
-    let (mut world, client) = quota_world(HARD_LIMITS, true);
+    let (mut harness, client) = quota_harness(HARD_LIMITS, true);
     let requests = vec![
         create_request("/a/b"),
         create_request("/a/c"),
@@ -155,32 +160,32 @@ fn pending_writes_count_towards_the_quota() {
         create_request("/a/e"),
         Request::Multi(vec![delete_op("/a/c"), create_op("/a/e")]),
     ];
-    let codes = send_pipelined(&mut world, &client, requests);
+    let codes = send_pipelined(&mut harness, &client, requests);
     let mut expected = [OK; 12];
     for refused in [2, 4, 10] {
         expected[refused] = QUOTA_EXCEEDED;
     }
     assert_eq!(codes, expected);
-    assert!(world.server.is_idle());
-    let children = world.server.tree().get("/a").unwrap().children();
+    assert!(harness.server.is_idle());
+    let children = harness.server.tree().get("/a").unwrap().children();
     assert_eq!(children.collect::<Vec<_>>(), ["d", "e"]);
 }
 
 #[test]
 fn ephemerals_count_until_their_session_is_about_to_end() {
-    let (mut world, client) = quota_world(HARD_LIMITS, true);
-    let other = world.connect();
+    let (mut harness, client) = quota_harness(HARD_LIMITS, true);
+    let other = harness.connect();
     for path in ["/a/b", "/a/c"] {
-        world.send(&other, create_ephemeral_request(path));
+        harness.send(&other, create_ephemeral_request(path));
     }
-    world.send(&client, create_request("/a/d"));
-    world.send(&other, Request::CloseSession);
-    world.send(&client, create_request("/a/d"));
-    world.send(&client, create_request("/a/e"));
-    world.send(&client, create_request("/a/f"));
-    world.take_effects();
-    world.flush();
-    let lines = world.take_effect_lines();
+    harness.send(&client, create_request("/a/d"));
+    harness.send(&other, Request::CloseSession);
+    harness.send(&client, create_request("/a/d"));
+    harness.send(&client, create_request("/a/e"));
+    harness.send(&client, create_request("/a/f"));
+    harness.take_effects();
+    harness.flush();
+    let lines = harness.take_effect_lines();
     let codes: Vec<&str> = lines
         .iter()
         .filter(|line| line.starts_with(&format!("reply {} ", client.conn.0)))
@@ -191,26 +196,26 @@ fn ephemerals_count_until_their_session_is_about_to_end() {
 
 #[test]
 fn a_pending_quota_applies_once_its_statistics_are_known() {
-    let (mut world, client) = world_with_client(true);
+    let (mut harness, client) = harness_with_client(true);
     let mut requests: Vec<Request> = quota_node_requests("/a", HARD_LIMITS).into();
     requests.extend(["/a/b", "/a/c", "/a/d"].map(create_request));
-    assert_eq!(send_pipelined(&mut world, &client, requests), [OK; 5]);
+    assert_eq!(send_pipelined(&mut harness, &client, requests), [OK; 5]);
     let requests = ["/a/e", "/a/f"].map(create_request).into();
-    let codes = send_pipelined(&mut world, &client, requests);
+    let codes = send_pipelined(&mut harness, &client, requests);
     assert_eq!(codes, [QUOTA_EXCEEDED; 2]);
 
     // Only the quota is flushed. The later writes are still pending.
-    let (mut world, client) = world_with_client(true);
+    let (mut harness, client) = harness_with_client(true);
     for request in quota_node_requests("/a", HARD_LIMITS) {
-        world.send(&client, request);
+        harness.send(&client, request);
     }
-    let zxid = world.log.last().unwrap().header.zxid;
+    let zxid = harness.log.last().unwrap().header.zxid;
     for path in ["/a/b", "/a/c"] {
-        world.send(&client, create_request(path));
+        harness.send(&client, create_request(path));
     }
-    world.handle_input(crate::Input::Flushed { zxid });
+    harness.handle_input(crate::Input::Flushed { zxid });
     let requests = ["/a/d"].map(create_request).into();
-    let codes = send_pipelined(&mut world, &client, requests);
+    let codes = send_pipelined(&mut harness, &client, requests);
     assert_eq!(codes, [OK, OK, QUOTA_EXCEEDED]);
 }
 
@@ -261,14 +266,14 @@ fn random_request() -> impl Strategy<Value = Request> {
     ]
 }
 
-/// A world with quotas on `/a` and `/a/b`.
-fn with_nested_quotas() -> (StandaloneWorld, StandaloneClient) {
-    let (mut world, client) = quota_world(HARD_LIMITS, true);
-    world.call_ok(&client, create_request("/zookeeper/quota/a/b"));
+/// A harness with quotas on `/a` and `/a/b`.
+fn with_nested_quotas() -> (StandaloneHarness, StandaloneClient) {
+    let (mut harness, client) = quota_harness(HARD_LIMITS, true);
+    harness.call_ok(&client, create_request("/zookeeper/quota/a/b"));
     for request in quota_node_requests("/a/b", HARD_LIMITS) {
-        world.call_ok(&client, request);
+        harness.call_ok(&client, request);
     }
-    (world, client)
+    (harness, client)
 }
 
 proptest! {
@@ -287,7 +292,7 @@ proptest! {
             }
         }
         pipelined.flush();
-        let logs = [&pipelined, &one_by_one].map(|world| format!("{:?}", world.log));
+        let logs = [&pipelined, &one_by_one].map(|harness| format!("{:?}", harness.log));
         prop_assert_eq!(&logs[0], &logs[1]);
         prop_assert!(pipelined.server.is_idle());
     }

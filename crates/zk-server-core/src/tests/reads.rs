@@ -1,14 +1,13 @@
 //! The replies to reads.
 
-use alloc::format;
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 
 use zk_proto::{
     Acl, CreateMode, ErrorCode, Id, MultiResult, OpCode, Perms, Request, Response, Xid,
 };
 
-use super::standalone::{StandaloneWorld, configured_world, decode_response, format_effect};
+use super::standalone::{StandaloneHarness, configured_harness, decode_response, format_effect};
 use super::{
     acl_entry, add_auth_request, create_ephemeral_request, create_mode_op, create_op,
     create_request, create_with_acl_request, create_with_data_request, delete_request,
@@ -19,10 +18,10 @@ use crate::Effect;
 
 #[test]
 fn every_kind_of_read_shows_the_znode() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_with_data_request("/a", "data"));
-    world.create_all(&client, &["/a/b", "/a/b/c"]);
-    let stat = world.server.tree().get("/a").unwrap().stat();
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_with_data_request("/a", "data"));
+    harness.create_all(&client, &["/a/b", "/a/b/c"]);
+    let stat = harness.server.tree().get("/a").unwrap().stat();
     let names = vec!["b".into()];
     for (request, response) in [
         (exists_request("/a", false), Response::Stat(stat)),
@@ -53,16 +52,16 @@ fn every_kind_of_read_shows_the_znode() {
         ),
     ] {
         let shown = format!("{request:?}");
-        assert_eq!(world.call(&client, request), Ok(response), "{shown}");
+        assert_eq!(harness.call(&client, request), Ok(response), "{shown}");
     }
-    assert_eq!(world.log.len(), 4, "reads are not logged");
+    assert_eq!(harness.log.len(), 4, "reads are not logged");
     let all = Request::GetAllChildrenNumber { path: "/".into() };
-    assert_eq!(world.call(&client, all), Ok(Response::Number(6)));
+    assert_eq!(harness.call(&client, all), Ok(Response::Number(6)));
 }
 
 #[test]
 fn reads_of_missing_znodes_return_an_error() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     for path in ["/none", "/none/", "none", "//", "/zookeeper/"] {
         for request in [
             exists_request(path, false),
@@ -73,40 +72,40 @@ fn reads_of_missing_znodes_return_an_error() {
             Request::GetAllChildrenNumber { path: path.into() },
         ] {
             let shown = format!("{request:?}");
-            let reply = world.call(&client, request);
+            let reply = harness.call(&client, request);
             assert_eq!(reply, Err(ErrorCode::NO_NODE), "{shown}");
         }
     }
     let request = exists_request("/a\0", false);
-    world.assert_error(&client, request, ErrorCode::BAD_ARGUMENTS);
-    world.assert_no_node(&client, get_data_request("/a\0", false));
+    harness.assert_error(&client, request, ErrorCode::BAD_ARGUMENTS);
+    harness.assert_no_node(&client, get_data_request("/a\0", false));
 }
 
 #[test]
 fn the_empty_path_reads_the_root() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    let reply = world.call(&client, get_children_request("", false));
+    let (mut harness, client) = StandaloneHarness::with_client();
+    let reply = harness.call(&client, get_children_request("", false));
     assert_eq!(reply, Ok(Response::Children(vec!["zookeeper".into()])));
 }
 
 #[test]
 fn pings_are_answered_with_their_special_xid() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    let (header, response) = world.call_with_header(&client, Request::Ping);
+    let (mut harness, client) = StandaloneHarness::with_client();
+    let (header, response) = harness.call_with_header(&client, Request::Ping);
     assert_eq!((header.xid, response), (Xid::PING, Response::Empty));
 }
 
 #[test]
 fn a_multi_read_answers_each_operation() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_request("/a"));
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_request("/a"));
     let hidden = vec![acl_entry(Perms::WRITE, "world", "anyone")];
-    world.call_ok(&client, create_with_acl_request("/w", "", hidden));
+    harness.call_ok(&client, create_with_acl_request("/w", "", hidden));
     let data = |path: &str| get_data_op(path, true);
     let children = |path: &str| get_children_op(path, true);
     let ops = vec![data("/a"), children("/a"), data("/none"), children("/w")];
-    let stat = world.server.tree().get("/a").unwrap().stat();
-    let reply = world.call(&client, Request::MultiRead(ops));
+    let stat = harness.server.tree().get("/a").unwrap().stat();
+    let reply = harness.call(&client, Request::MultiRead(ops));
     assert_eq!(
         reply,
         Ok(Response::Multi(vec![
@@ -116,17 +115,17 @@ fn a_multi_read_answers_each_operation() {
             MultiResult::Error(ErrorCode::NO_AUTH),
         ]))
     );
-    assert_eq!(world.server.watch_summary().data_watches, 0);
+    assert_eq!(harness.server.watch_summary().data_watches, 0);
 }
 
 #[test]
 fn a_multi_read_is_refused_when_its_operations_or_results_are_too_many() {
-    let (mut world, client) = configured_world(|config| {
+    let (mut harness, client) = configured_harness(|config| {
         config.limits.multi_read_ops_max = 3;
         config.limits.multi_read_bytes_max = 200;
     });
-    world.call_ok(&client, create_with_data_request("/a", "ten bytes."));
-    world.call_ok(&client, create_request("/a/child"));
+    harness.call_ok(&client, create_with_data_request("/a", "ten bytes."));
+    harness.call_ok(&client, create_request("/a/child"));
     let data = || get_data_op("/a", false);
     // The result of getData takes 91 bytes, that of getChildren 22 bytes.
     let children = || get_children_op("/a", false);
@@ -138,12 +137,12 @@ fn a_multi_read_is_refused_when_its_operations_or_results_are_too_many() {
         (vec![data(), data(), data()], too_long),
         (vec![data(); 4], Some("multiRead.maxOps")),
     ] {
-        world.take_effects();
-        let result = world.call(&client, Request::MultiRead(ops));
+        harness.take_effects();
+        let result = harness.call(&client, Request::MultiRead(ops));
         let refusal = limit.map(|_| ErrorCode::BAD_ARGUMENTS);
         assert_eq!(result.err(), refusal, "{limit:?}");
         let reached = limit.map(|limit| format!("{} reached {limit}", client.session));
-        assert_eq!(world.take_effect_lines().into_iter().nth_back(1), reached);
+        assert_eq!(harness.take_effect_lines().into_iter().nth_back(1), reached);
     }
 }
 
@@ -152,32 +151,32 @@ fn a_multi_read_is_refused_when_its_operations_or_results_are_too_many() {
 #[test]
 fn a_long_list_shows_one_state_and_later_events_follow_it() {
     const CHILDREN: usize = 3_000;
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_request("/p"));
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_request("/p"));
     let names: Vec<_> = (0..CHILDREN).map(|child| format!("{child}")).collect();
     let ops = names.iter().map(|name| create_op(&format!("/p/{name}")));
-    world.call_ok(&client, Request::Multi(ops.collect()));
-    world.take_effects();
-    let stat = world.server.tree().get("/p").unwrap().stat();
+    harness.call_ok(&client, Request::Multi(ops.collect()));
+    harness.take_effects();
+    let stat = harness.server.tree().get("/p").unwrap().stat();
     for request in [
         get_children_request("/p", true),
         get_children2_request("/p", true),
     ] {
-        let (op, other) = (request.op(), world.connect());
-        world.runs_single_turns = true;
-        world.send(&client, request);
-        let early = world.take_effects();
+        let (op, other) = (request.op(), harness.connect());
+        harness.runs_single_turns = true;
+        harness.send(&client, request);
+        let early = harness.take_effects();
         assert!(early.is_empty(), "the list takes several chunks");
         // Another client writes while the list is read.
-        world.send(&other, create_request("/p/later"));
-        world.send(&other, delete_request("/p/later"));
-        while world.effects.len() < 2 {
-            world.flush();
+        harness.send(&other, create_request("/p/later"));
+        harness.send(&other, delete_request("/p/later"));
+        while harness.effects.len() < 2 {
+            harness.flush();
         }
-        world.take_effects();
-        world.runs_single_turns = false;
-        world.finish_work();
-        let effects = world.take_effects().into_iter();
+        harness.take_effects();
+        harness.runs_single_turns = false;
+        harness.finish_work();
+        let effects = harness.take_effects().into_iter();
         let mut effects = effects.filter(|effect| !matches!(effect, Effect::Snapshot(_)));
         let Some(Effect::Reply { response, .. }) = effects.next() else {
             panic!("the reply comes first");
@@ -205,18 +204,18 @@ fn a_long_list_shows_one_state_and_later_events_follow_it() {
 /// Even a few children may have long names. A multiRead also lists them in chunks.
 #[test]
 fn lists_of_long_names_are_read_in_chunks() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_request("/p"));
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_request("/p"));
     let names: Vec<_> = (0..5)
         .map(|child| format!("{child}{}", "x".repeat(20_000)))
         .collect();
     let ops = names.iter().map(|name| create_op(&format!("/p/{name}")));
-    world.call_ok(&client, Request::Multi(ops.collect()));
+    harness.call_ok(&client, Request::Multi(ops.collect()));
     let names: Vec<_> = names.iter().map(|name| name.as_str().into()).collect();
-    world.take_effects();
-    let listed = world.call(&client, get_children_request("/p", false));
+    harness.take_effects();
+    let listed = harness.call(&client, get_children_request("/p", false));
     assert!(matches!(
-        world.take_effects().last(),
+        harness.take_effects().last(),
         Some(Effect::Reply {
             response: Response::Encoded(_),
             ..
@@ -227,33 +226,33 @@ fn lists_of_long_names_are_read_in_chunks() {
     let ops = vec![list("/p"), list("/"), list("/p")];
     let top = vec!["zookeeper".into(), "p".into()];
     let results = [names.clone(), top, names].map(MultiResult::GetChildren);
-    let listed = world.call(&client, Request::MultiRead(ops));
+    let listed = harness.call(&client, Request::MultiRead(ops));
     assert_eq!(listed, Ok(Response::Multi(results.into())));
 }
 
 #[test]
 fn lists_are_bounded_in_bytes() {
-    let (mut world, client) = configured_world(|config| config.limits.list_bytes_max = 20_000);
-    world.call_ok(&client, create_request("/p"));
+    let (mut harness, client) = configured_harness(|config| config.limits.list_bytes_max = 20_000);
+    harness.call_ok(&client, create_request("/p"));
     let long = "x".repeat(100);
     let names = (0..1_001).map(|child| format!("/p/{long}{child}"));
     let ops = names.map(|path| create_mode_op(&path, CreateMode::Ephemeral));
-    world.call_ok(&client, Request::Multi(ops.collect()));
+    harness.call_ok(&client, Request::Multi(ops.collect()));
     for request in [
         get_children_request("/p", false),
         get_ephemerals_request("/"),
     ] {
-        world.assert_error(&client, request, ErrorCode::BAD_ARGUMENTS);
+        harness.assert_error(&client, request, ErrorCode::BAD_ARGUMENTS);
     }
-    world.call_ok(&client, get_ephemerals_request("/none"));
+    harness.call_ok(&client, get_ephemerals_request("/none"));
 }
 
 #[test]
 fn get_ephemerals_lists_only_the_ephemerals_of_the_session() {
-    let (mut world, client, other) = StandaloneWorld::with_two_clients();
-    world.call_ok(&client, create_request("/a"));
+    let (mut harness, client, other) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&client, create_request("/a"));
     for (owner, path) in [(&client, "/a/x"), (&client, "/ab"), (&other, "/a/y")] {
-        world.call_ok(owner, create_ephemeral_request(path));
+        harness.call_ok(owner, create_ephemeral_request(path));
     }
     for (prefix, paths) in [
         ("", strings(&["/a/x", "/ab"])),
@@ -263,22 +262,22 @@ fn get_ephemerals_lists_only_the_ephemerals_of_the_session() {
         ("/b", strings(&[])),
     ] {
         let request = get_ephemerals_request(prefix);
-        let reply = world.call(&client, request);
+        let reply = harness.call(&client, request);
         assert_eq!(reply, Ok(Response::Ephemerals(paths)), "{prefix:?}");
     }
 }
 
 #[test]
 fn only_clients_with_admin_permission_see_password_hashes() {
-    let (mut world, owner, reader) = StandaloneWorld::with_two_clients();
-    world.call_ok(&owner, add_auth_request("u:p"));
-    world.call_ok(&owner, create_request("/a"));
+    let (mut harness, owner, reader) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&owner, add_auth_request("u:p"));
+    harness.call_ok(&owner, create_request("/a"));
     let acl = vec![
         acl_entry(Perms::ALL, "auth", ""),
         acl_entry(Perms::READ, "world", "anyone"),
     ];
-    world.call_ok(&owner, set_acl_request("/a", acl));
-    let mut digests = |client| match world.call(client, Request::GetAcl { path: "/a".into() }) {
+    harness.call_ok(&owner, set_acl_request("/a", acl));
+    let mut digests = |client| match harness.call(client, Request::GetAcl { path: "/a".into() }) {
         Ok(Response::Acl(acl, _)) => acl[0].id.id.clone(),
         other => panic!("{other:?}"),
     };
@@ -288,17 +287,17 @@ fn only_clients_with_admin_permission_see_password_hashes() {
 
 #[test]
 fn every_reply_header_contains_the_newest_applied_zxid() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_request("/a"));
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_request("/a"));
     let reads: Vec<_> = [
         exists_request("/a", false),
         exists_request("/b", false),
         sync_request(),
     ]
     .into_iter()
-    .map(|request| world.call_with_header(&client, request).0.zxid)
+    .map(|request| harness.call_with_header(&client, request).0.zxid)
     .collect();
-    assert_eq!(reads, [world.server.last_zxid(); 3]);
+    assert_eq!(reads, [harness.server.last_zxid(); 3]);
 }
 
 #[test]
@@ -312,10 +311,10 @@ fn operations_that_no_client_may_send_close_the_connection() {
         OpCode(10),
         OpCode(999),
     ] {
-        let (mut world, client) = StandaloneWorld::with_client();
-        let xid = world.send(&client, Request::Unsupported(op));
+        let (mut harness, client) = StandaloneHarness::with_client();
+        let xid = harness.send(&client, Request::Unsupported(op));
         let reply = format!("reply 1 x{} z-1 UNIMPLEMENTED", xid.0);
-        world.assert_effects(&[&reply, &format!("close 1 Unsupported({op:?})")]);
-        assert_eq!(world.log.len(), 1);
+        harness.assert_effects(&[&reply, &format!("close 1 Unsupported({op:?})")]);
+        assert_eq!(harness.log.len(), 1);
     }
 }

@@ -4,14 +4,14 @@ use core::time::Duration;
 
 use zk_proto::{CreateMode, OpCode, Request, SessionId, Txn, Xid};
 
-use super::standalone::{StandaloneClient, StandaloneWorld, connect_request};
+use super::standalone::{StandaloneClient, StandaloneHarness, connect_request};
 use super::{
     create_request, create_ttl_request, create_with_op_code, delete_request, set_data_request,
 };
 use crate::{CoreConfig, ReaperConfig};
 
-fn reaper_world(never_used_max: Option<Duration>) -> (StandaloneWorld, StandaloneClient) {
-    let mut world = StandaloneWorld::with_config(CoreConfig {
+fn reaper_harness(never_used_max: Option<Duration>) -> (StandaloneHarness, StandaloneClient) {
+    let mut harness = StandaloneHarness::with_config(CoreConfig {
         extended_types: true,
         session_timeout_max: Duration::from_secs(1 << 20),
         reaper: ReaperConfig {
@@ -21,8 +21,8 @@ fn reaper_world(never_used_max: Option<Duration>) -> (StandaloneWorld, Standalon
         },
         ..CoreConfig::default()
     });
-    let client = world.connect_from("127.0.0.1", connect_request(1 << 29));
-    (world, client)
+    let client = harness.connect_from("127.0.0.1", connect_request(1 << 29));
+    (harness, client)
 }
 
 fn create_container_request(path: &str) -> Request {
@@ -34,88 +34,88 @@ fn ttl_node_request(path: &str, ttl_ms: i64) -> Request {
     create_ttl_request(path, CreateMode::PersistentWithTtl, ttl_ms)
 }
 
-fn run_reaper(world: &mut StandaloneWorld, seconds: u64) {
-    world.advance_time(seconds * 1_000);
+fn run_reaper(harness: &mut StandaloneHarness, seconds: u64) {
+    harness.advance_time(seconds * 1_000);
     for _ in 0..20 {
-        world.advance_time(100);
+        harness.advance_time(100);
     }
-    world.flush();
+    harness.flush();
 }
 
 #[test]
 fn a_container_is_deleted_after_its_last_child() {
-    let (mut world, client) = reaper_world(None);
-    world.call_ok(&client, create_container_request("/c"));
-    world.call_ok(&client, create_request("/c/x"));
-    run_reaper(&mut world, 60);
-    assert!(world.has_node("/c"));
-    world.call_ok(&client, delete_request("/c/x"));
-    run_reaper(&mut world, 60);
-    assert!(!world.has_node("/c"));
-    let record = world.log.last().unwrap();
+    let (mut harness, client) = reaper_harness(None);
+    harness.call_ok(&client, create_container_request("/c"));
+    harness.call_ok(&client, create_request("/c/x"));
+    run_reaper(&mut harness, 60);
+    assert!(harness.has_node("/c"));
+    harness.call_ok(&client, delete_request("/c/x"));
+    run_reaper(&mut harness, 60);
+    assert!(!harness.has_node("/c"));
+    let record = harness.log.last().unwrap();
     assert_eq!(record.txn, Txn::Delete { path: "/c".into() });
     assert_eq!(record.header.op, OpCode::DELETE_CONTAINER);
     assert_eq!(record.header.session, SessionId(0));
     assert_eq!(record.header.cxid, Xid(0));
-    assert_eq!(world.server.counters().nodes_reaped, 1);
+    assert_eq!(harness.server.counters().nodes_reaped, 1);
 }
 
 #[test]
 fn a_container_that_never_had_children_is_deleted_only_if_configured() {
     for (never_used_max, goes) in [(None, false), (Some(Duration::from_secs(100)), true)] {
-        let (mut world, client) = reaper_world(never_used_max);
-        world.call_ok(&client, create_container_request("/c"));
-        run_reaper(&mut world, 60);
-        assert!(world.has_node("/c"));
-        run_reaper(&mut world, 60);
-        assert_eq!(world.has_node("/c"), !goes);
+        let (mut harness, client) = reaper_harness(never_used_max);
+        harness.call_ok(&client, create_container_request("/c"));
+        run_reaper(&mut harness, 60);
+        assert!(harness.has_node("/c"));
+        run_reaper(&mut harness, 60);
+        assert_eq!(harness.has_node("/c"), !goes);
     }
 }
 
 #[test]
 fn a_time_to_live_runs_from_the_last_change() {
-    let (mut world, client) = reaper_world(None);
-    world.call_ok(&client, ttl_node_request("/t", 90_000));
-    run_reaper(&mut world, 60);
-    world.call_ok(&client, set_data_request("/t", "renewed"));
-    run_reaper(&mut world, 60);
-    assert!(world.has_node("/t"));
-    run_reaper(&mut world, 60);
-    assert!(!world.has_node("/t"));
+    let (mut harness, client) = reaper_harness(None);
+    harness.call_ok(&client, ttl_node_request("/t", 90_000));
+    run_reaper(&mut harness, 60);
+    harness.call_ok(&client, set_data_request("/t", "renewed"));
+    run_reaper(&mut harness, 60);
+    assert!(harness.has_node("/t"));
+    run_reaper(&mut harness, 60);
+    assert!(!harness.has_node("/t"));
 }
 
 #[test]
 fn znodes_with_children_and_persistent_znodes_stay() {
-    let (mut world, client) = reaper_world(None);
-    world.call_ok(&client, ttl_node_request("/t", 1));
-    world.create_all(&client, &["/t/child", "/p"]);
-    run_reaper(&mut world, 120);
-    assert!(world.has_node("/t") && world.has_node("/p"));
+    let (mut harness, client) = reaper_harness(None);
+    harness.call_ok(&client, ttl_node_request("/t", 1));
+    harness.create_all(&client, &["/t/child", "/p"]);
+    run_reaper(&mut harness, 120);
+    assert!(harness.has_node("/t") && harness.has_node("/p"));
 }
 
 #[test]
 fn pending_changes_are_checked_before_a_deletion() {
-    let (mut world, client) = reaper_world(None);
+    let (mut harness, client) = reaper_harness(None);
     for path in ["/a", "/b", "/c", "/d"] {
-        world.call_ok(&client, ttl_node_request(path, 1));
+        harness.call_ok(&client, ttl_node_request(path, 1));
     }
-    world.send(&client, create_request("/a/child"));
-    world.send(&client, delete_request("/b"));
-    world.now.wall_ms += 60_000;
-    world.send(&client, set_data_request("/c", "renewed"));
-    world.now.monotonic += Duration::from_secs(60);
-    let before = world.log.len();
+    harness.send(&client, create_request("/a/child"));
+    harness.send(&client, delete_request("/b"));
+    harness.now.wall_ms += 60_000;
+    harness.send(&client, set_data_request("/c", "renewed"));
+    harness.now.monotonic += Duration::from_secs(60);
+    let before = harness.log.len();
     for _ in 0..20 {
-        world.now.monotonic += Duration::from_millis(100);
-        world.handle_input(crate::Input::Tick);
+        harness.now.monotonic += Duration::from_millis(100);
+        harness.handle_input(crate::Input::Tick);
     }
-    let deleted: alloc::vec::Vec<_> = world.log[before..].iter().map(|txn| &txn.txn).collect();
+    let deleted: alloc::vec::Vec<_> = harness.log[before..].iter().map(|txn| &txn.txn).collect();
     assert_eq!(deleted, [&Txn::Delete { path: "/d".into() }]);
 }
 
 #[test]
 fn a_check_continues_where_its_last_chunk_ended() {
-    let mut world = StandaloneWorld::with_config(CoreConfig {
+    let mut harness = StandaloneHarness::with_config(CoreConfig {
         extended_types: true,
         reaper: ReaperConfig {
             per_minute_max: u32::MAX,
@@ -123,48 +123,48 @@ fn a_check_continues_where_its_last_chunk_ended() {
         },
         ..CoreConfig::default()
     });
-    let client = world.connect();
+    let client = harness.connect();
     for child in 0..1_250 {
         let path = alloc::format!("/c{child}");
-        world.send(&client, create_container_request(&path));
-        world.send(&client, create_request(&alloc::format!("{path}/x")));
-        world.send(&client, delete_request(&alloc::format!("{path}/x")));
-        world.send(&client, ttl_node_request(&alloc::format!("/t{child}"), 1));
+        harness.send(&client, create_container_request(&path));
+        harness.send(&client, create_request(&alloc::format!("{path}/x")));
+        harness.send(&client, delete_request(&alloc::format!("{path}/x")));
+        harness.send(&client, ttl_node_request(&alloc::format!("/t{child}"), 1));
     }
-    world.flush();
-    let end = world.now.monotonic + Duration::from_secs(61);
+    harness.flush();
+    let end = harness.now.monotonic + Duration::from_secs(61);
     let mut ticks = 0;
-    while let Some(deadline) = world.server.next_deadline()
+    while let Some(deadline) = harness.server.next_deadline()
         && deadline < end
     {
-        world.now.wall_ms += 1_000;
-        world.now.monotonic = world.now.monotonic.max(deadline);
-        world.handle_input(crate::Input::Tick);
+        harness.now.wall_ms += 1_000;
+        harness.now.monotonic = harness.now.monotonic.max(deadline);
+        harness.handle_input(crate::Input::Tick);
         ticks += 1;
         if ticks % 3 == 0 {
-            world.flush();
+            harness.flush();
         }
     }
-    world.flush();
-    let tree = world.server.tree();
+    harness.flush();
+    let tree = harness.server.tree();
     let counts = (tree.containers().count(), tree.ttl_nodes().count());
     assert_eq!(counts, (0, 0));
-    assert_eq!(world.server.counters().nodes_reaped, 2_500);
+    assert_eq!(harness.server.counters().nodes_reaped, 2_500);
 }
 
 #[test]
 fn deletions_are_spread_over_time() {
-    let (mut world, client) = reaper_world(None);
+    let (mut harness, client) = reaper_harness(None);
     for child in 0..10 {
-        world.call_ok(&client, ttl_node_request(&alloc::format!("/t{child}"), 1));
+        harness.call_ok(&client, ttl_node_request(&alloc::format!("/t{child}"), 1));
     }
-    let before = world.log.len();
-    world.advance_time(60_000);
-    assert_eq!(world.log.len() - before, 1);
-    let next_deletion = Some(world.now.monotonic + Duration::from_millis(100));
-    assert_eq!(world.server.next_deadline(), next_deletion);
-    world.advance_time(250);
-    assert_eq!(world.log.len() - before, 3);
-    world.advance_time(60_000);
-    assert_eq!(world.log.len() - before, 10);
+    let before = harness.log.len();
+    harness.advance_time(60_000);
+    assert_eq!(harness.log.len() - before, 1);
+    let next_deletion = Some(harness.now.monotonic + Duration::from_millis(100));
+    assert_eq!(harness.server.next_deadline(), next_deletion);
+    harness.advance_time(250);
+    assert_eq!(harness.log.len() - before, 3);
+    harness.advance_time(60_000);
+    assert_eq!(harness.log.len() - before, 10);
 }

@@ -17,7 +17,7 @@ use zk_proto::{
 use super::expensive_requests::{blank_requests, child, expensive_request, long_acl};
 use super::extensions::take_request;
 use super::standalone::{
-    StandaloneClient, StandaloneWorld, connect_request, decode_response, incoming_request,
+    StandaloneClient, StandaloneHarness, connect_request, decode_response, incoming_request,
 };
 use super::*;
 use crate::scheduler::TURN_STEPS;
@@ -29,8 +29,8 @@ use crate::{ConnId, CoreConfig, Effect, Input};
 const PAUSE_STEPS_MAX: usize = 400_000;
 
 /// A server whose every turn is measured. A bystander reads in each one.
-struct MeasuredWorld {
-    world: StandaloneWorld,
+struct MeasuredHarness {
+    harness: StandaloneHarness,
     bystander: StandaloneClient,
     /// The count of steps when the bystander sent its unanswered read.
     asked_at: Option<usize>,
@@ -44,18 +44,18 @@ struct MeasuredWorld {
     appended: Option<Zxid>,
 }
 
-impl MeasuredWorld {
+impl MeasuredHarness {
     fn new() -> Self {
         let config = CoreConfig {
             announces_keeper_features: true,
             ..CoreConfig::default()
         };
         let empty = LogReplay::empty(TreeOptions::default()).finish();
-        let mut world = StandaloneWorld::start(config, empty);
-        let bystander = world.connect();
-        world.create_all(&bystander, &["/p", "/quiet"]);
+        let mut harness = StandaloneHarness::start(config, empty);
+        let bystander = harness.connect();
+        harness.create_all(&bystander, &["/p", "/quiet"]);
         Self {
-            world,
+            harness,
             bystander,
             asked_at: None,
             lazy: BTreeSet::new(),
@@ -72,9 +72,9 @@ impl MeasuredWorld {
     }
 
     fn connect_from(&mut self, address: &str) -> StandaloneClient {
-        // The world's own log lacks the measured transactions.
-        self.world.log.clear();
-        self.world.connect_from(address, connect_request(10_000))
+        // The harness's own log lacks the measured transactions.
+        self.harness.log.clear();
+        self.harness.connect_from(address, connect_request(10_000))
     }
 
     /// Connects a client that sends Keeper's form of multiRead.
@@ -88,13 +88,13 @@ impl MeasuredWorld {
         let watchers: Vec<_> = (0..count).map(|_| self.connect()).collect();
         for watcher in &watchers {
             let watch = add_watch_request("/p", AddWatchMode::PersistentRecursive);
-            self.world.call_ok(watcher, watch);
+            self.harness.call_ok(watcher, watch);
         }
         watchers
     }
 
     fn input(&mut self, input: Input) {
-        self.world.server.handle(self.world.now, input);
+        self.harness.server.handle(self.harness.now, input);
     }
 
     fn send(&mut self, client: &StandaloneClient, requests: impl IntoIterator<Item = Request>) {
@@ -106,10 +106,10 @@ impl MeasuredWorld {
     /// Runs one turn, and checks how long the bystander has waited.
     fn turn(&mut self) {
         if self.asked_at.is_none() {
-            self.asked_at = Some(self.world.server.steps_done());
+            self.asked_at = Some(self.harness.server.steps_done());
             self.send(&self.bystander.clone(), [get_data_request("/quiet", false)]);
         }
-        let (core, now) = (&mut self.world.server, self.world.now);
+        let (core, now) = (&mut self.harness.server, self.harness.now);
         let steps_before = core.steps_done();
         core.handle(now, Input::Tick);
         self.turn_steps_max = self.turn_steps_max.max(core.steps_done() - steps_before);
@@ -133,7 +133,7 @@ impl MeasuredWorld {
     /// Runs turns until the server waits for its disk, a timer or a client.
     fn run_turns(&mut self) {
         self.turn();
-        while self.world.has_work() {
+        while self.harness.has_work() {
             self.turn();
         }
     }
@@ -174,7 +174,7 @@ impl MeasuredWorld {
     fn outstanding_txns(&mut self) -> i64 {
         self.run_turns();
         self.appended
-            .map_or(0, |zxid| zxid.0 - self.world.server.last_zxid().0)
+            .map_or(0, |zxid| zxid.0 - self.harness.server.last_zxid().0)
     }
 }
 
@@ -192,7 +192,7 @@ fn checks(count: usize) -> Request {
 
 #[test]
 fn events_with_long_acls_delay_neither_reads_nor_writes() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let (writer, other) = (measured.connect(), measured.connect());
     measured.create_children(&writer, 100, CreateMode::Persistent);
     measured.set_long_acls(&writer, 100);
@@ -203,13 +203,13 @@ fn events_with_long_acls_delay_neither_reads_nor_writes() {
     while measured.event_count == 0 {
         measured.turn();
     }
-    let start = measured.world.server.steps_done();
+    let start = measured.harness.server.steps_done();
     measured.send(&other, [create_request("/new")]);
-    while !measured.world.has_node("/new") {
+    while !measured.harness.has_node("/new") {
         measured.turn();
         measured.flush();
     }
-    assert!(measured.world.server.steps_done() - start < PAUSE_STEPS_MAX);
+    assert!(measured.harness.server.steps_done() - start < PAUSE_STEPS_MAX);
     measured.run();
     assert_eq!(measured.event_count, 50 * 300);
 }
@@ -217,7 +217,7 @@ fn events_with_long_acls_delay_neither_reads_nor_writes() {
 #[test]
 #[ignore = "long: cargo xtask test slow"]
 fn the_watchers_of_a_large_transaction_share_its_events() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let writer = measured.connect();
     measured.create_children(&writer, 60_000, CreateMode::Ephemeral);
     let watchers = measured.connect_watchers(50);
@@ -233,15 +233,15 @@ fn the_watchers_of_a_large_transaction_share_its_events() {
     let bytes = measured.held_bytes_max;
     assert!(bytes < 10 << 20, "{bytes}");
     for watcher in watchers {
-        measured.world.server.drop_connection(watcher.conn);
+        measured.harness.server.drop_connection(watcher.conn);
     }
-    assert_eq!(measured.world.server.held_bytes(), 0);
+    assert_eq!(measured.harness.server.held_bytes(), 0);
 }
 
 #[test]
 #[ignore = "long: cargo xtask test slow"]
 fn a_client_that_watches_many_of_its_ephemerals_receives_the_reply_to_close_session() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let owner = measured.connect_watchers(1).remove(0);
     measured.create_children(&owner, 40_000, CreateMode::Ephemeral);
     measured.replies.clear();
@@ -251,7 +251,7 @@ fn a_client_that_watches_many_of_its_ephemerals_receives_the_reply_to_close_sess
 
 #[test]
 fn a_multi_read_shows_one_state_of_the_tree() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let creator = measured.connect();
     measured.create_children(&creator, 20_000, CreateMode::Persistent);
     let (writer, reader) = (measured.connect(), measured.connect());
@@ -285,7 +285,7 @@ fn a_multi_read_shows_one_state_of_the_tree() {
 
 #[test]
 fn a_client_that_reads_nothing_is_no_longer_served() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let lazy = measured.connect();
     measured.call(&lazy, set_data_request("/p", &"x".repeat(100_000)));
     measured.replies.clear();
@@ -301,14 +301,14 @@ fn a_client_that_reads_nothing_is_no_longer_served() {
 
 #[test]
 fn clients_get_equal_shares_of_steps_whatever_they_request() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let creator = measured.connect();
     measured.create_children(&creator, 5_000, CreateMode::Persistent);
     let (lister, reader) = (measured.connect(), measured.connect());
     measured.send(&lister, vec![get_children_request("/p", false); 1_000]);
     measured.send(&reader, vec![exists_request("/p", false); 100_000]);
     (0..100).for_each(|_| measured.turn());
-    let load = |conn| measured.world.server.client_load(conn).unwrap();
+    let load = |conn| measured.harness.server.client_load(conn).unwrap();
     let [lists, reads] = [lister, reader].map(|client| load(client.conn).work_us_per_second);
     assert!(lists > 3_000, "{lists}");
     assert!(lists.abs_diff(reads) < lists / 10, "{reads}");
@@ -316,7 +316,7 @@ fn clients_get_equal_shares_of_steps_whatever_they_request() {
 
 #[test]
 fn addresses_get_equal_shares_of_steps_however_many_connections_they_have() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let crowd: Vec<_> = (0..20).map(|_| measured.connect_from("10.0.0.1")).collect();
     let single = measured.connect_from("10.0.0.2");
     for client in &crowd {
@@ -337,7 +337,7 @@ fn addresses_get_equal_shares_of_steps_however_many_connections_they_have() {
 
 #[test]
 fn a_long_write_delays_only_its_own_address_until_a_busy_address_has_caught_up() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let [writer, reader] = [(); 2].map(|()| measured.connect_from("10.0.0.1"));
     let busy = measured.connect_from("10.0.0.2");
     let write = checks(10_000);
@@ -346,10 +346,10 @@ fn a_long_write_delays_only_its_own_address_until_a_busy_address_has_caught_up()
     let read = exists_request(&"/d".repeat(1_000), false);
     measured.send(&busy, vec![read; 2_000]);
     measured.send(&writer, [write]);
-    while !measured.world.server.has_long_txn() {
+    while !measured.harness.server.has_long_txn() {
         measured.turn();
     }
-    let start = measured.world.server.steps_done();
+    let start = measured.harness.server.steps_done();
     measured.send(&reader, [exists_request("/quiet", false)]);
     while measured
         .replies
@@ -359,13 +359,13 @@ fn a_long_write_delays_only_its_own_address_until_a_busy_address_has_caught_up()
         measured.turn();
     }
     // The server prepares the write, and gives the busy address as many steps.
-    let waited = measured.world.server.steps_done() - start;
+    let waited = measured.harness.server.steps_done() - start;
     assert!(waited.abs_diff(2 * write_steps) < waited / 10, "{waited}");
 }
 
 #[test]
 fn an_address_saves_no_credit_while_it_is_idle() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let clients = ["10.0.0.1", "10.0.0.2"].map(|address| measured.connect_from(address));
     for client in &clients {
         measured.replies.clear();
@@ -380,7 +380,7 @@ fn an_address_saves_no_credit_while_it_is_idle() {
 #[test]
 #[ignore = "long: cargo xtask test slow"]
 fn each_request_on_a_large_directory_causes_only_short_turns() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let creator = measured.connect();
     measured.create_children(&creator, 40_000, CreateMode::Persistent);
     measured.set_long_acls(&creator, 20);
@@ -400,7 +400,7 @@ fn each_request_on_a_large_directory_causes_only_short_turns() {
 #[test]
 #[ignore = "long: cargo xtask test slow"]
 fn searches_from_many_addresses_let_reads_pass() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let creator = measured.connect();
     measured.create_children(&creator, 20_000, CreateMode::Persistent);
     let connect = |host| measured.connect_from(&format!("10.0.0.{host}"));
@@ -420,7 +420,7 @@ fn searches_from_many_addresses_let_reads_pass() {
 
 #[test]
 fn searches_that_evade_their_estimate_neither_delay_nor_fail_another_client() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let client = measured.connect();
     measured.call(&client, create_request("/p/i-0000000000"));
     measured.create_children(&client, 10_000, CreateMode::Persistent);
@@ -451,7 +451,7 @@ fn searches_that_evade_their_estimate_neither_delay_nor_fail_another_client() {
 
 #[test]
 fn busy_clients_pass_a_waiting_long_write_at_most_twice_each() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let creator = measured.connect();
     measured.create_children(&creator, 1_000, CreateMode::Persistent);
     let take = take_request("/p", "none-", "/p");
@@ -473,7 +473,7 @@ fn busy_clients_pass_a_waiting_long_write_at_most_twice_each() {
 
 #[test]
 fn a_page_shows_one_state_of_the_tree() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let [creator, writer, reader] = [(); 3].map(|()| measured.connect());
     measured.create_children(&creator, 20_000, CreateMode::Persistent);
     let request = Request::Page(Box::new(PageRequest {
@@ -498,50 +498,53 @@ fn a_page_shows_one_state_of_the_tree() {
 
 #[test]
 fn keepers_multi_read_is_refused_if_its_watches_take_long() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let client = measured.connect_keeper_client("10.0.0.1");
     measured.create_children(&client, 5_000, CreateMode::Persistent);
     measured.set_long_acls(&client, 200);
-    measured.world.log.clear();
+    measured.harness.log.clear();
     let reads = |numbers: core::ops::Range<usize>, watch| {
         let ops = numbers.map(|number| get_data_op(&child(number), watch));
         Request::MultiRead(ops.collect())
     };
-    let world = &mut measured.world;
-    world.assert_error(&client, reads(200..5_000, true), ErrorCode::BAD_ARGUMENTS);
-    world.assert_error(&client, reads(0..200, true), ErrorCode::BAD_ARGUMENTS);
-    world.call_ok(&client, reads(200..2_000, true));
-    world.call_ok(&client, reads(0..5_000, false));
+    let harness = &mut measured.harness;
+    harness.assert_error(&client, reads(200..5_000, true), ErrorCode::BAD_ARGUMENTS);
+    harness.assert_error(&client, reads(0..200, true), ErrorCode::BAD_ARGUMENTS);
+    harness.call_ok(&client, reads(200..2_000, true));
+    harness.call_ok(&client, reads(0..5_000, false));
 }
 
 #[test]
 fn a_short_write_waits_for_only_one_long_write() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let (greedy, normal) = (measured.connect(), measured.connect());
     measured.send(&greedy, vec![checks(5_000); 3]);
     assert_eq!(measured.outstanding_txns(), 1);
     measured.send(&normal, [checks(1), checks(5_000)]);
     assert_eq!(measured.outstanding_txns(), 2);
     // The long write has delayed the short one, so the next long write pauses.
-    measured.world.now.monotonic += Duration::from_millis(20);
+    measured.harness.now.monotonic += Duration::from_millis(20);
     measured.flush();
     assert_eq!(measured.outstanding_txns(), 0);
-    let due = measured.world.server.next_deadline().unwrap();
-    assert_eq!(due, measured.world.now.monotonic + Duration::from_millis(5));
-    measured.world.now.monotonic = due;
+    let due = measured.harness.server.next_deadline().unwrap();
+    assert_eq!(
+        due,
+        measured.harness.now.monotonic + Duration::from_millis(5)
+    );
+    measured.harness.now.monotonic = due;
     assert_eq!(measured.outstanding_txns(), 1);
     // Readers cause no pause.
-    measured.world.now.monotonic += Duration::from_millis(20);
+    measured.harness.now.monotonic += Duration::from_millis(20);
     measured.flush();
     assert_eq!(measured.outstanding_txns(), 1);
     // A disk that hangs blocks long writes only for a while.
-    measured.world.now.monotonic += Duration::from_millis(50);
+    measured.harness.now.monotonic += Duration::from_millis(50);
     assert_eq!(measured.outstanding_txns(), 2);
 }
 
 #[test]
 fn a_write_passes_only_short_reads_without_a_watch() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let client = measured.connect();
     measured.create_children(&client, 10_000, CreateMode::Persistent);
     measured.call(&client, set_data_request("/p", &"x".repeat(1_000_000)));
@@ -557,7 +560,7 @@ fn a_write_passes_only_short_reads_without_a_watch() {
 
 #[test]
 fn many_events_before_a_passed_read_do_not_close_its_connection() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let (writer, watcher) = (measured.connect(), measured.connect_watchers(1).remove(0));
     measured.create_children(&writer, 1, CreateMode::Persistent);
     measured.send(&writer, [writes(40_000, 1)]);
@@ -572,7 +575,7 @@ fn many_events_before_a_passed_read_do_not_close_its_connection() {
 
 #[test]
 fn held_writes_wait_while_reads_continue() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let client = measured.connect();
     for (holds, txns) in [(true, 0), (false, 2)] {
         measured.input(Input::HoldWrites(holds));
@@ -584,7 +587,7 @@ fn held_writes_wait_while_reads_continue() {
 
 #[test]
 fn only_the_close_session_of_a_client_that_has_left_waits_for_a_later_turn() {
-    let mut measured = MeasuredWorld::new();
+    let mut measured = MeasuredHarness::new();
     let client = measured.connect();
     let requests = [checks(5_000), checks(5_000), Request::CloseSession];
     measured.send(&client, requests);
@@ -592,13 +595,13 @@ fn only_the_close_session_of_a_client_that_has_left_waits_for_a_later_turn() {
     measured.input(Input::Disconnected { conn, by_client });
     assert_eq!(measured.outstanding_txns(), 2);
     measured.run();
-    assert_eq!(measured.world.server.sessions().count(), 1);
+    assert_eq!(measured.harness.server.sessions().count(), 1);
 }
 
 #[test]
 fn the_audit_log_names_the_changes_of_a_client_that_has_left() {
-    let mut world = StandaloneWorld::with_config_change(|config| config.is_audited = true);
-    let client = world.connect();
+    let mut harness = StandaloneHarness::with_config_change(|config| config.is_audited = true);
+    let client = harness.connect();
     let sequential = create_mode_op("/s", CreateMode::PersistentSequential);
     let ops = [
         create_op("/a"),
@@ -606,10 +609,10 @@ fn the_audit_log_names_the_changes_of_a_client_that_has_left() {
         sequential,
         delete_op("/a"),
     ];
-    world.send(&client, Request::Multi(ops.into()));
-    world.disconnect(client.conn);
-    world.flush();
-    let [Effect::Audit(write)] = &world.take_effects()[..] else {
+    harness.send(&client, Request::Multi(ops.into()));
+    harness.disconnect(client.conn);
+    harness.flush();
+    let [Effect::Audit(write)] = &harness.take_effects()[..] else {
         panic!("the write is reported once");
     };
     let paths: Vec<_> = write.changes.iter().map(|change| &change.path).collect();
@@ -625,7 +628,7 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
-    /// [`MeasuredWorld::turn`] checks the pauses. In half of the runs, no client reads.
+    /// [`MeasuredHarness::turn`] checks the pauses. In half of the runs, no client reads.
     ///
     /// All clients have the bystander's address, or none has. In a mix, the bystander also waits
     /// until the other addresses have caused as many steps as its own (ADR 12).
@@ -642,7 +645,7 @@ proptest! {
             ["10.0.0.1", "10.0.0.2", "10.0.0.3"],
         ]),
     ) {
-        let mut measured = MeasuredWorld::new();
+        let mut measured = MeasuredHarness::new();
         let mut clients = Vec::new();
         for address in addresses {
             clients.push(measured.connect_from(address));
@@ -661,8 +664,8 @@ proptest! {
         measured.run();
         prop_assert!(measured.held_bytes_max < 32 << 20, "{}", measured.held_bytes_max);
         for client in clients {
-            measured.world.server.drop_connection(client.conn);
+            measured.harness.server.drop_connection(client.conn);
         }
-        prop_assert_eq!(measured.world.server.held_bytes(), 0);
+        prop_assert_eq!(measured.harness.server.held_bytes(), 0);
     }
 }

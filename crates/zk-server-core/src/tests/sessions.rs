@@ -10,7 +10,7 @@ use zk_proto::{
 };
 
 use super::standalone::{
-    StandaloneClient, StandaloneWorld, configured_world, connect_request, incoming_request,
+    StandaloneClient, StandaloneHarness, configured_harness, connect_request, incoming_request,
 };
 use super::{
     create_ephemeral_request, create_mode_op, create_request, delete_op, delete_request,
@@ -19,29 +19,32 @@ use super::{
 use crate::{ConnId, CoreConfig, Input, SessionPasswords};
 use core::time::Duration;
 
-fn close_session_paths(world: &StandaloneWorld) -> Vec<alloc::string::String> {
-    match &world.log.last().unwrap().txn {
+fn close_session_paths(harness: &StandaloneHarness) -> Vec<alloc::string::String> {
+    match &harness.log.last().unwrap().txn {
         Txn::CloseSession { paths: Some(paths) } => paths.clone(),
         other => panic!("{other:?}"),
     }
 }
 
 #[track_caller]
-fn assert_session_refused(world: &mut StandaloneWorld, ConnId(conn): ConnId) {
+fn assert_session_refused(harness: &mut StandaloneHarness, ConnId(conn): ConnId) {
     let accept = alloc::format!("accept {conn} 0");
-    world.assert_effects(&[&accept, &alloc::format!("close {conn} SessionRefused")]);
+    harness.assert_effects(&[&accept, &alloc::format!("close {conn} SessionRefused")]);
 }
 
 #[test]
 fn a_session_is_accepted_when_it_is_on_disk() {
-    let mut world = StandaloneWorld::new();
-    let conn = world.send_handshake(connect_request(10_000));
-    world.assert_effects(&[]);
-    assert_eq!(world.log[0].txn, Txn::CreateSession { timeout_ms: 10_000 });
-    world.flush();
-    let response = world.connect_response(conn);
+    let mut harness = StandaloneHarness::new();
+    let conn = harness.send_handshake(connect_request(10_000));
+    harness.assert_effects(&[]);
+    assert_eq!(
+        harness.log[0].txn,
+        Txn::CreateSession { timeout_ms: 10_000 }
+    );
+    harness.flush();
+    let response = harness.connect_response(conn);
     assert_eq!(response.timeout_ms, 10_000);
-    assert_eq!(response.session_id, world.log[0].header.session);
+    assert_eq!(response.session_id, harness.log[0].header.session);
     assert_eq!(response.password, session_password(response.session_id)[..]);
     assert_eq!(response.read_only, Some(false));
     let first_byte = response.session_id.0 >> 56;
@@ -50,45 +53,45 @@ fn a_session_is_accepted_when_it_is_on_disk() {
 
 #[test]
 fn timeouts_are_clamped() {
-    let mut world = StandaloneWorld::new();
+    let mut harness = StandaloneHarness::new();
     for (asked, granted) in [(-1, 6_000), (1, 6_000), (7_000, 7_000), (i32::MAX, 60_000)] {
-        let conn = world.send_handshake(connect_request(asked));
-        world.flush();
-        assert_eq!(world.connect_response(conn).timeout_ms, granted);
+        let conn = harness.send_handshake(connect_request(asked));
+        harness.flush();
+        assert_eq!(harness.connect_response(conn).timeout_ms, granted);
     }
 }
 
 #[test]
 fn a_client_without_the_read_only_byte_gets_none() {
-    let mut world = StandaloneWorld::new();
-    let conn = world.send_handshake(ConnectRequest {
+    let mut harness = StandaloneHarness::new();
+    let conn = harness.send_handshake(ConnectRequest {
         read_only: None,
         ..connect_request(10_000)
     });
-    world.flush();
-    assert_eq!(world.connect_response(conn).read_only, None);
+    harness.flush();
+    assert_eq!(harness.connect_response(conn).read_only, None);
 }
 
 #[test]
 fn a_client_ahead_of_the_server_is_closed_without_an_answer() {
-    let mut world = StandaloneWorld::new();
-    world.connect();
-    world.send_handshake(ConnectRequest {
+    let mut harness = StandaloneHarness::new();
+    harness.connect();
+    harness.send_handshake(ConnectRequest {
         last_zxid_seen: Zxid(2),
         ..connect_request(10_000)
     });
-    world.assert_effects(&["close 2 ClientAhead { seen: Zxid(2), ours: Zxid(1) }"]);
-    world.send_handshake(ConnectRequest {
+    harness.assert_effects(&["close 2 ClientAhead { seen: Zxid(2), ours: Zxid(1) }"]);
+    harness.send_handshake(ConnectRequest {
         last_zxid_seen: Zxid(1),
         ..connect_request(10_000)
     });
-    world.flush();
-    world.assert_effects(&["accept 3 10000"]);
+    harness.flush();
+    harness.assert_effects(&["accept 3 10000"]);
 }
 
 #[test]
 fn a_wrong_password_or_session_is_refused_and_the_session_stays_open() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     let mut one_bit_off = client.password.to_vec();
     one_bit_off[15] ^= 1;
     for (session_id, password) in [
@@ -101,22 +104,22 @@ fn a_wrong_password_or_session_is_refused_and_the_session_stays_open() {
             session_password(SessionId(77)).to_vec().into(),
         ),
     ] {
-        let conn = world.send_handshake(ConnectRequest {
+        let conn = harness.send_handshake(ConnectRequest {
             session_id,
             password,
             ..connect_request(10_000)
         });
-        assert_session_refused(&mut world, conn);
+        assert_session_refused(&mut harness, conn);
     }
-    world.call_ok(&client, Request::Ping);
+    harness.call_ok(&client, Request::Ping);
 }
 
 /// A client can compute the password of every session whose id it knows. Therefore it must not be
 /// able to guess the ids of other sessions from its own.
 #[test]
 fn a_session_id_does_not_reveal_the_ids_of_other_sessions() {
-    let mut world = StandaloneWorld::new();
-    let clients: Vec<_> = (0..20).map(|_| world.connect()).collect();
+    let mut harness = StandaloneHarness::new();
+    let clients: Vec<_> = (0..20).map(|_| harness.connect()).collect();
     for client in &clients {
         for distance in (-100..=100).filter(|&distance| distance != 0) {
             let near = SessionId(client.session.0 + distance);
@@ -127,114 +130,116 @@ fn a_session_id_does_not_reveal_the_ids_of_other_sessions() {
 
 #[test]
 fn with_a_secret_passwords_cannot_be_computed_from_session_ids() {
-    let (mut world, client) = configured_world(|config| {
+    let (mut harness, client) = configured_harness(|config| {
         config.session_passwords = SessionPasswords::with_secret(b"shared by the members")
     });
-    world.take_effects();
-    let conn = world.send_handshake(ConnectRequest {
+    harness.take_effects();
+    let conn = harness.send_handshake(ConnectRequest {
         session_id: client.session,
         password: session_password(client.session).to_vec().into(),
         ..connect_request(10_000)
     });
-    assert_session_refused(&mut world, conn);
-    let back = world.reconnect(&client);
-    world.call_ok(&back, Request::Ping);
+    assert_session_refused(&mut harness, conn);
+    let back = harness.reconnect(&client);
+    harness.call_ok(&back, Request::Ping);
 }
 
 #[test]
 fn a_resumed_session_leaves_its_old_connection() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call(&client, exists_request("/a", true)).unwrap_err();
-    let moved = world.reconnect(&client);
-    world.take_effects();
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness
+        .call(&client, exists_request("/a", true))
+        .unwrap_err();
+    let moved = harness.reconnect(&client);
+    harness.take_effects();
     let late = incoming_request(Xid(9), create_request("/late"));
-    world.send_batch(&client, vec![late]);
-    let logged = world.log.len();
+    harness.send_batch(&client, vec![late]);
+    let logged = harness.log.len();
     assert_eq!(logged, 1, "requests on the old connection are ignored");
-    world.call_ok(&moved, create_request("/a"));
-    let lines = world.take_effect_lines();
+    harness.call_ok(&moved, create_request("/a"));
+    let lines = harness.take_effect_lines();
     assert_eq!(lines, ["reply 2 x2 z2 OK"], "its watches have ended");
-    world.disconnect(client.conn);
-    world.call_ok(&moved, Request::Ping);
-    assert_eq!(world.server.counters().resume_attempts, 1);
+    harness.disconnect(client.conn);
+    harness.call_ok(&moved, Request::Ping);
+    assert_eq!(harness.server.counters().resume_attempts, 1);
 }
 
 #[test]
 fn sessions_outlive_their_connections_and_restarts_of_the_server() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_ephemeral_request("/e"));
-    world.disconnect(client.conn);
-    assert_eq!(world.server.global_session_count(), 1);
-    let mut world = StandaloneWorld::from_recovered(CoreConfig::default(), world.recover());
-    let client = world.reconnect(&client);
-    world.assert_effects(&["accept 1 10000"]);
-    world.call_ok(&client, exists_request("/e", false));
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_ephemeral_request("/e"));
+    harness.disconnect(client.conn);
+    assert_eq!(harness.server.global_session_count(), 1);
+    let mut harness = StandaloneHarness::from_recovered(CoreConfig::default(), harness.recover());
+    let client = harness.reconnect(&client);
+    harness.assert_effects(&["accept 1 10000"]);
+    harness.call_ok(&client, exists_request("/e", false));
 }
 
 #[test]
 fn a_recovered_session_expires_after_its_whole_timeout() {
-    let mut world = StandaloneWorld::new();
-    world.connect();
-    let mut world = StandaloneWorld::from_recovered(CoreConfig::default(), world.recover());
-    world.advance_time(9_999);
-    assert_eq!(world.log.len(), 0);
-    world.advance_time(3_001);
-    assert_eq!(world.log.len(), 1);
+    let mut harness = StandaloneHarness::new();
+    harness.connect();
+    let mut harness = StandaloneHarness::from_recovered(CoreConfig::default(), harness.recover());
+    harness.advance_time(9_999);
+    assert_eq!(harness.log.len(), 0);
+    harness.advance_time(3_001);
+    assert_eq!(harness.log.len(), 1);
 }
 
 #[test]
 fn a_session_expires_with_a_transaction() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_ephemeral_request("/e"));
-    world.take_effects();
-    world.advance_time(10_999);
-    assert_eq!(world.log.len(), 2);
-    world.advance_time(1);
-    assert_eq!(close_session_paths(&world), ["/e"]);
-    assert_eq!(world.log.last().unwrap().header.cxid, Xid(0));
-    assert!(world.has_node("/e"));
-    world.flush();
-    world.assert_effects(&["close 1 SessionExpired"]);
-    assert!(!world.has_node("/e"));
-    assert_eq!(world.server.global_session_count(), 0);
-    assert_eq!(world.server.counters().sessions_expired, 1);
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_ephemeral_request("/e"));
+    harness.take_effects();
+    harness.advance_time(10_999);
+    assert_eq!(harness.log.len(), 2);
+    harness.advance_time(1);
+    assert_eq!(close_session_paths(&harness), ["/e"]);
+    assert_eq!(harness.log.last().unwrap().header.cxid, Xid(0));
+    assert!(harness.has_node("/e"));
+    harness.flush();
+    harness.assert_effects(&["close 1 SessionExpired"]);
+    assert!(!harness.has_node("/e"));
+    assert_eq!(harness.server.global_session_count(), 0);
+    assert_eq!(harness.server.counters().sessions_expired, 1);
 }
 
 #[test]
 fn any_request_keeps_a_session_alive() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     for _ in 0..20 {
-        world.advance_time(5_000);
-        world.call_ok(&client, Request::Ping);
+        harness.advance_time(5_000);
+        harness.call_ok(&client, Request::Ping);
     }
-    assert_eq!(world.server.global_session_count(), 1);
+    assert_eq!(harness.server.global_session_count(), 1);
     for _ in 0..13 {
-        world.advance_time(1_000);
+        harness.advance_time(1_000);
     }
-    world.flush();
-    assert_eq!(world.server.global_session_count(), 0);
+    harness.flush();
+    assert_eq!(harness.server.global_session_count(), 0);
 }
 
 #[test]
 fn a_server_that_shuts_down_ends_no_session_and_requests_no_ticks() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.send(&client, create_request("/taken"));
-    let now = world.now;
-    world.server.handle(now, Input::BeginShutdown);
-    world.advance_time(20_000);
-    assert_eq!(world.server.next_deadline(), None);
-    world.flush();
-    assert_eq!(world.server.global_session_count(), 1);
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.send(&client, create_request("/taken"));
+    let now = harness.now;
+    harness.server.handle(now, Input::BeginShutdown);
+    harness.advance_time(20_000);
+    assert_eq!(harness.server.next_deadline(), None);
+    harness.flush();
+    assert_eq!(harness.server.global_session_count(), 1);
 }
 
 #[test]
 fn requests_of_an_expired_session_are_ignored() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.advance_time(11_000);
-    world.send(&client, create_ephemeral_request("/ghost"));
-    assert_eq!(world.log.len(), 2, "createSession and closeSession");
-    world.reconnect(&client);
-    world.assert_effects(&[
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.advance_time(11_000);
+    harness.send(&client, create_ephemeral_request("/ghost"));
+    assert_eq!(harness.log.len(), 2, "createSession and closeSession");
+    harness.reconnect(&client);
+    harness.assert_effects(&[
         "close 1 SessionMoved",
         "accept 2 0",
         "close 2 SessionRefused",
@@ -243,27 +248,27 @@ fn requests_of_an_expired_session_are_ignored() {
 
 #[test]
 fn the_end_of_a_session_also_deletes_its_pending_ephemerals() {
-    let (mut world, client, other) = StandaloneWorld::with_two_clients();
-    world.call_ok(&client, create_ephemeral_request("/old"));
-    world.call_ok(&client, create_ephemeral_request("/gone"));
-    world.send(&client, create_ephemeral_request("/pending"));
-    world.send(&other, delete_request("/gone"));
+    let (mut harness, client, other) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&client, create_ephemeral_request("/old"));
+    harness.call_ok(&client, create_ephemeral_request("/gone"));
+    harness.send(&client, create_ephemeral_request("/pending"));
+    harness.send(&other, delete_request("/gone"));
     let ops = vec![create_mode_op("/in-multi", CreateMode::EphemeralSequential)];
-    world.send(&client, Request::Multi(ops));
-    world.send(&client, Request::CloseSession);
-    let paths = close_session_paths(&world);
+    harness.send(&client, Request::Multi(ops));
+    harness.send(&client, Request::CloseSession);
+    let paths = close_session_paths(&harness);
     assert_eq!(paths, ["/old", "/in-multi0000000003", "/pending"]);
-    world.flush();
-    assert_eq!(world.server.tree().ephemeral_count(), 0);
-    assert!(world.server.is_idle());
+    harness.flush();
+    assert_eq!(harness.server.tree().ephemeral_count(), 0);
+    assert!(harness.server.is_idle());
 }
 
 #[test]
 fn the_end_of_a_session_deletes_ephemerals_below_several_long_parents() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     let outer = ["/", &"o".repeat(1_000)].concat();
     let inner = [&outer, "/", &"i".repeat(1_000)].concat();
-    world.create_all(&client, &[&outer, &inner]);
+    harness.create_all(&client, &[&outer, &inner]);
     let parents = [&inner, &inner, "", &outer, &inner, ""];
     let names = ["/a", "/b", "/c", "/d", "/e", "/f"];
     let paths = parents.into_iter().zip(names);
@@ -271,125 +276,129 @@ fn the_end_of_a_session_deletes_ephemerals_below_several_long_parents() {
         .map(|(parent, name)| [parent, name].concat())
         .collect();
     for path in &paths {
-        world.call_ok(&client, create_ephemeral_request(path));
+        harness.call_ok(&client, create_ephemeral_request(path));
     }
-    world.send(&client, Request::CloseSession);
-    assert_eq!(close_session_paths(&world), paths);
-    world.flush();
-    assert_eq!(world.server.tree().ephemeral_count(), 0);
-    assert!(world.server.is_idle());
+    harness.send(&client, Request::CloseSession);
+    assert_eq!(close_session_paths(&harness), paths);
+    harness.flush();
+    assert_eq!(harness.server.tree().ephemeral_count(), 0);
+    assert!(harness.server.is_idle());
 }
 
 #[test]
 fn an_ephemeral_of_a_multi_that_failed_is_not_listed() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     let ephemeral = |path| create_mode_op(path, CreateMode::Ephemeral);
-    world.send(&client, create_ephemeral_request("/kept"));
+    harness.send(&client, create_ephemeral_request("/kept"));
     let ops = vec![
         delete_op("/kept"),
         ephemeral("/kept"),
         ephemeral("/never"),
         delete_op("/missing"),
     ];
-    world.send(&client, Request::Multi(ops));
-    world.send(&client, Request::CloseSession);
-    assert_eq!(close_session_paths(&world), ["/kept"]);
-    world.flush();
-    assert_eq!(world.server.tree().ephemeral_count(), 0);
+    harness.send(&client, Request::Multi(ops));
+    harness.send(&client, Request::CloseSession);
+    assert_eq!(close_session_paths(&harness), ["/kept"]);
+    harness.flush();
+    assert_eq!(harness.server.tree().ephemeral_count(), 0);
 }
 
 #[test]
 fn an_ephemeral_recreated_by_another_session_is_left_alone() {
-    let (mut world, first, second) = StandaloneWorld::with_two_clients();
-    world.call_ok(&first, create_ephemeral_request("/e"));
-    world.send(&second, delete_request("/e"));
-    world.send(&second, create_ephemeral_request("/e"));
-    world.send(&first, Request::CloseSession);
-    assert_eq!(close_session_paths(&world), strings(&[]));
-    world.flush();
-    let owned: Vec<_> = world.server.tree().ephemerals_of(second.session).collect();
+    let (mut harness, first, second) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&first, create_ephemeral_request("/e"));
+    harness.send(&second, delete_request("/e"));
+    harness.send(&second, create_ephemeral_request("/e"));
+    harness.send(&first, Request::CloseSession);
+    assert_eq!(close_session_paths(&harness), strings(&[]));
+    harness.flush();
+    let owned: Vec<_> = harness
+        .server
+        .tree()
+        .ephemerals_of(second.session)
+        .collect();
     assert_eq!(owned, ["/e"]);
 }
 
 #[test]
 fn the_parent_of_closed_ephemerals_can_be_deleted_before_the_flush() {
-    let (mut world, first, second) = StandaloneWorld::with_two_clients();
-    world.call_ok(&first, create_request("/p"));
-    world.call_ok(&first, create_ephemeral_request("/p/e"));
-    world.send(&first, Request::CloseSession);
-    let reply = world.call(&second, delete_request("/p"));
+    let (mut harness, first, second) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&first, create_request("/p"));
+    harness.call_ok(&first, create_ephemeral_request("/p/e"));
+    harness.send(&first, Request::CloseSession);
+    let reply = harness.call(&second, delete_request("/p"));
     assert_eq!(reply, Ok(Response::Empty));
 }
 
 #[test]
 fn a_client_that_closes_its_session_gets_a_reply_before_the_connection_ends() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.send(&client, create_request("/a"));
-    world.send(&client, Request::CloseSession);
-    world.send(&client, Request::Ping);
-    world.flush();
-    world.assert_effects(&[
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.send(&client, create_request("/a"));
+    harness.send(&client, Request::CloseSession);
+    harness.send(&client, Request::Ping);
+    harness.flush();
+    harness.assert_effects(&[
         "reply 1 x1 z2 OK",
         "reply 1 x2 z3 OK",
         "close 1 SessionClosed",
     ]);
-    assert_eq!(world.server.global_session_count(), 0);
-    assert_eq!(world.server.session_of(client.conn), None);
+    assert_eq!(harness.server.global_session_count(), 0);
+    assert_eq!(harness.server.session_of(client.conn), None);
 }
 
 #[test]
 fn a_connection_lost_while_its_session_opens_leaves_the_session_to_expire() {
-    let mut world = StandaloneWorld::new();
-    let conn = world.send_handshake(connect_request(6_000));
-    world.disconnect(conn);
-    world.flush();
-    world.assert_effects(&[]);
-    assert_eq!(world.server.global_session_count(), 1);
-    world.advance_time(9_000);
-    world.flush();
-    assert_eq!(world.server.global_session_count(), 0);
+    let mut harness = StandaloneHarness::new();
+    let conn = harness.send_handshake(connect_request(6_000));
+    harness.disconnect(conn);
+    harness.flush();
+    harness.assert_effects(&[]);
+    assert_eq!(harness.server.global_session_count(), 1);
+    harness.advance_time(9_000);
+    harness.flush();
+    assert_eq!(harness.server.global_session_count(), 0);
 }
 
 #[test]
 fn a_connection_lost_with_writes_pending_gets_no_answer() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.send(&client, create_request("/a"));
-    world.send(&client, Request::CloseSession);
-    world.disconnect(client.conn);
-    world.flush();
-    world.assert_effects(&[]);
-    assert!(world.has_node("/a"));
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.send(&client, create_request("/a"));
+    harness.send(&client, Request::CloseSession);
+    harness.disconnect(client.conn);
+    harness.flush();
+    harness.assert_effects(&[]);
+    assert!(harness.has_node("/a"));
 }
 
 #[test]
 fn the_limit_on_sessions_does_not_apply_to_resumed_ones() {
-    let (mut world, client) = configured_world(|config| config.limits.sessions_max = 2);
-    world.connect();
-    world.send_handshake(connect_request(10_000));
-    world.assert_effects(&["close 3 TooManySessions"]);
-    world.reconnect(&client);
-    world.assert_effects(&["close 1 SessionMoved", "accept 4 10000"]);
+    let (mut harness, client) = configured_harness(|config| config.limits.sessions_max = 2);
+    harness.connect();
+    harness.send_handshake(connect_request(10_000));
+    harness.assert_effects(&["close 3 TooManySessions"]);
+    harness.reconnect(&client);
+    harness.assert_effects(&["close 1 SessionMoved", "accept 4 10000"]);
 }
 
 #[test]
 fn close_session_omits_the_paths_if_configured() {
-    let (mut world, client) = configured_world(|config| config.close_session_paths = false);
-    world.call_ok(&client, create_ephemeral_request("/e"));
-    world.call_ok(&client, Request::CloseSession);
-    let record = world.log.last().unwrap();
+    let (mut harness, client) = configured_harness(|config| config.close_session_paths = false);
+    harness.call_ok(&client, create_ephemeral_request("/e"));
+    harness.call_ok(&client, Request::CloseSession);
+    let record = harness.log.last().unwrap();
     assert_eq!(record.txn, Txn::CloseSession { paths: None });
-    assert_eq!(world.server.tree().ephemeral_count(), 0);
-    assert_eq!(world.recover().tree.ephemeral_count(), 0);
+    assert_eq!(harness.server.tree().ephemeral_count(), 0);
+    assert_eq!(harness.recover().tree.ephemeral_count(), 0);
 }
 
 #[test]
 fn sessions_are_listed_in_order_with_their_connections() {
-    let mut world = StandaloneWorld::new();
-    let mut clients = [world.connect(), world.connect()];
+    let mut harness = StandaloneHarness::new();
+    let mut clients = [harness.connect(), harness.connect()];
     clients.sort_by_key(|client| client.session);
     let [first, second] = clients;
-    world.disconnect(first.conn);
-    let listed: Vec<_> = world
+    harness.disconnect(first.conn);
+    let listed: Vec<_> = harness
         .server
         .sessions()
         .map(|session| (session.id, session.conn, session.timeout.as_secs()))
@@ -399,7 +408,7 @@ fn sessions_are_listed_in_order_with_their_connections() {
         (second.session, Some(second.conn), 10),
     ];
     assert_eq!(listed, expected);
-    let info = world.server.session_of(second.conn).unwrap();
+    let info = harness.server.session_of(second.conn).unwrap();
     assert_eq!(info.expires, Some(Duration::from_secs(1_011)));
 }
 
@@ -410,25 +419,25 @@ fn disconnect_timeout(timeout_ms: i32) -> Option<DisconnectTimeout> {
 }
 
 /// A client with a disconnect timeout of 1.5 s and an ephemeral `/e`.
-fn with_disconnect_timeout() -> (StandaloneWorld, StandaloneClient) {
-    let mut world = StandaloneWorld::new();
-    let conn = world.send_handshake(ConnectRequest {
+fn with_disconnect_timeout() -> (StandaloneHarness, StandaloneClient) {
+    let mut harness = StandaloneHarness::new();
+    let conn = harness.send_handshake(ConnectRequest {
         disconnect: disconnect_timeout(1_500),
         ..connect_request(10_000)
     });
-    world.flush();
-    let response = world.connect_response(conn);
+    harness.flush();
+    let response = harness.connect_response(conn);
     assert_eq!(response.disconnect, disconnect_timeout(1_500));
     let client = StandaloneClient {
         conn,
         session: response.session_id,
         password: response.password,
     };
-    world.call_ok(&client, create_ephemeral_request("/e"));
-    (world, client)
+    harness.call_ok(&client, create_ephemeral_request("/e"));
+    (harness, client)
 }
 
-impl StandaloneWorld {
+impl StandaloneHarness {
     fn has_session_after(&mut self, millis: u64) -> bool {
         self.advance_time(millis);
         self.flush();
@@ -438,54 +447,54 @@ impl StandaloneWorld {
 
 #[test]
 fn a_session_ends_when_its_disconnect_timeout_is_over() {
-    let (mut world, client) = with_disconnect_timeout();
-    world.disconnect(client.conn);
-    assert!(world.has_session_after(1_499));
-    assert!(!world.has_session_after(301));
-    assert_eq!(world.server.tree().ephemeral_count(), 0);
-    assert_eq!(world.server.counters().sessions_expired, 1);
+    let (mut harness, client) = with_disconnect_timeout();
+    harness.disconnect(client.conn);
+    assert!(harness.has_session_after(1_499));
+    assert!(!harness.has_session_after(301));
+    assert_eq!(harness.server.tree().ephemeral_count(), 0);
+    assert_eq!(harness.server.counters().sessions_expired, 1);
 }
 
 #[test]
 fn a_session_that_is_resumed_in_time_has_its_session_timeout_again() {
-    let (mut world, client) = with_disconnect_timeout();
-    world.disconnect(client.conn);
-    assert!(world.has_session_after(1_499));
-    let client = world.reconnect(&client);
-    assert!(world.has_session_after(9_999));
+    let (mut harness, client) = with_disconnect_timeout();
+    harness.disconnect(client.conn);
+    assert!(harness.has_session_after(1_499));
+    let client = harness.reconnect(&client);
+    assert!(harness.has_session_after(9_999));
     // This connection did not request a disconnect timeout.
-    world.call_ok(&client, Request::Ping);
-    world.disconnect(client.conn);
-    assert!(world.has_session_after(9_999));
+    harness.call_ok(&client, Request::Ping);
+    harness.disconnect(client.conn);
+    assert!(harness.has_session_after(9_999));
 }
 
 /// The reports of clients and other servers wait while the process is suspended.
 #[test]
 fn a_server_that_was_suspended_ends_no_session_that_can_be_resumed() {
-    let (mut world, client) = with_disconnect_timeout();
-    world.disconnect(client.conn);
-    world.now.monotonic += Duration::from_secs(5);
-    world.handle_input(Input::Tick);
-    world.flush();
-    world.take_effects();
-    world.reconnect(&client);
-    world.assert_effects(&["accept 2 10000"]);
+    let (mut harness, client) = with_disconnect_timeout();
+    harness.disconnect(client.conn);
+    harness.now.monotonic += Duration::from_secs(5);
+    harness.handle_input(Input::Tick);
+    harness.flush();
+    harness.take_effects();
+    harness.reconnect(&client);
+    harness.assert_effects(&["accept 2 10000"]);
 }
 
 #[test]
 fn a_server_that_shuts_down_cancels_disconnect_timeouts() {
-    let (mut world, client) = with_disconnect_timeout();
-    world.connect();
-    world.take_effects();
-    world.handle_input(Input::BeginShutdown);
-    world.assert_effects(&["None  z-1 to [1]"]);
-    world.disconnect(client.conn);
-    world.assert_effects(&[]);
+    let (mut harness, client) = with_disconnect_timeout();
+    harness.connect();
+    harness.take_effects();
+    harness.handle_input(Input::BeginShutdown);
+    harness.assert_effects(&["None  z-1 to [1]"]);
+    harness.disconnect(client.conn);
+    harness.assert_effects(&[]);
 }
 
 #[test]
 fn a_disconnect_timeout_is_shorter_than_the_session_timeout_and_not_too_short() {
-    let mut world = StandaloneWorld::new();
+    let mut harness = StandaloneHarness::new();
     for (asked, granted) in [
         (None, None),
         (Some(-1), None),
@@ -494,12 +503,12 @@ fn a_disconnect_timeout_is_shorter_than_the_session_timeout_and_not_too_short() 
         (Some(9_999), Some(9_999)),
         (Some(10_000), None),
     ] {
-        let conn = world.send_handshake(ConnectRequest {
+        let conn = harness.send_handshake(ConnectRequest {
             disconnect: asked.and_then(disconnect_timeout),
             ..connect_request(10_000)
         });
-        world.flush();
-        let response = world.connect_response(conn);
+        harness.flush();
+        let response = harness.connect_response(conn);
         let expected = granted.and_then(disconnect_timeout);
         assert_eq!(response.disconnect, expected, "{asked:?}");
     }

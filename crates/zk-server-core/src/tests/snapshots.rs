@@ -4,13 +4,13 @@ use alloc::vec::Vec;
 
 use zk_proto::{CreateMode, Request, SessionId, Zxid};
 
-use super::standalone::{StandaloneWorld, configured_world, connect_request};
+use super::standalone::{StandaloneHarness, configured_harness, connect_request};
 use super::{create_ephemeral_request, create_mode_request, create_request, delete_request};
 use crate::tree::{TreeLoader, TreeOptions};
 use crate::{CoreConfig, Effect, Input, SnapshotView};
 
-fn take_snapshot_views(world: &mut StandaloneWorld) -> Vec<SnapshotView> {
-    let effects = world.take_effects().into_iter();
+fn take_snapshot_views(harness: &mut StandaloneHarness) -> Vec<SnapshotView> {
+    let effects = harness.take_effects().into_iter();
     let views = effects.filter_map(|effect| match effect {
         Effect::Snapshot(view) => Some(view),
         _ => None,
@@ -20,38 +20,38 @@ fn take_snapshot_views(world: &mut StandaloneWorld) -> Vec<SnapshotView> {
 
 #[test]
 fn a_snapshot_begins_after_half_to_all_of_snapshot_txns_and_never_beside_another() {
-    let (mut world, client) = configured_world(|config| config.snapshot_txns = 10);
-    let write = |world: &mut StandaloneWorld, count: usize| {
+    let (mut harness, client) = configured_harness(|config| config.snapshot_txns = 10);
+    let write = |harness: &mut StandaloneHarness, count: usize| {
         for _ in 0..count {
             let mode = CreateMode::PersistentSequential;
-            world.call_ok(&client, create_mode_request("/n", mode));
+            harness.call_ok(&client, create_mode_request("/n", mode));
         }
-        take_snapshot_views(world)
+        take_snapshot_views(harness)
     };
-    assert_eq!(write(&mut world, 4).len(), 0);
-    let views = write(&mut world, 100);
+    assert_eq!(write(&mut harness, 4).len(), 0);
+    let views = write(&mut harness, 100);
     let zxids: Vec<_> = views.iter().map(|view| view.zxid).collect();
     assert!(matches!(zxids[..], [Zxid(6..=10)]), "{zxids:?}");
-    world.handle_input(Input::SnapshotWritten {
+    harness.handle_input(Input::SnapshotWritten {
         zxid: zxids[0],
         bytes: 1_000,
     });
-    assert_eq!(write(&mut world, 1).len(), 1);
+    assert_eq!(write(&mut harness, 1).len(), 1);
 }
 
 #[test]
 fn a_snapshot_contains_only_applied_transactions() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    let closing = world.connect();
-    world.call_ok(&client, create_ephemeral_request("/e"));
-    world.send(&client, create_request("/pending"));
-    world.send(&closing, Request::CloseSession);
-    world.send_handshake(connect_request(10_000));
-    let digest = world.server.tree().digest();
-    assert!(world.server.begin_snapshot());
-    assert!(!world.server.begin_snapshot());
-    world.flush();
-    let view = take_snapshot_views(&mut world).remove(0);
+    let (mut harness, client) = StandaloneHarness::with_client();
+    let closing = harness.connect();
+    harness.call_ok(&client, create_ephemeral_request("/e"));
+    harness.send(&client, create_request("/pending"));
+    harness.send(&closing, Request::CloseSession);
+    harness.send_handshake(connect_request(10_000));
+    let digest = harness.server.tree().digest();
+    assert!(harness.server.begin_snapshot());
+    assert!(!harness.server.begin_snapshot());
+    harness.flush();
+    let view = take_snapshot_views(&mut harness).remove(0);
     assert_eq!((view.zxid, view.tree.zxid()), (Zxid(3), Zxid(3)));
     assert_eq!(view.tree.digest(), digest);
     let ids: Vec<SessionId> = view.sessions.iter().map(|session| session.id).collect();
@@ -71,12 +71,12 @@ fn a_snapshot_contains_only_applied_transactions() {
         loader.add_node(&node).unwrap();
     }
     let mut replay = loader.finish_snapshot(view.zxid, None).unwrap();
-    for record in &world.log {
+    for record in &harness.log {
         replay.replay(record).unwrap();
     }
     let recovered = replay.finish();
     assert_eq!(recovered.digest_mismatches, 0);
-    assert_eq!(recovered.tree.digest(), world.server.tree().digest());
+    assert_eq!(recovered.tree.digest(), harness.server.tree().digest());
     assert_eq!(recovered.sessions.len(), 2);
 }
 
@@ -84,18 +84,21 @@ fn a_snapshot_contains_only_applied_transactions() {
 /// may be missing.
 #[test]
 fn a_snapshot_that_is_ahead_of_the_log_is_served() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.create_all(&client, &["/p", "/p/a", "/p/b"]);
-    let view = world.server.snapshot_view();
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.create_all(&client, &["/p", "/p/a", "/p/b"]);
+    let view = harness.server.snapshot_view();
     let mut loader = TreeLoader::new(TreeOptions::default());
     let mut walk = view.tree.nodes();
     while let Some(node) = walk.next_node() {
         loader.add_node(&node).unwrap();
     }
     let recovered = loader.finish_snapshot(Zxid(1), None).unwrap().finish();
-    let mut world = StandaloneWorld::from_recovered(CoreConfig::default(), recovered);
-    let client = world.connect();
-    world.call_ok(&client, delete_request("/p/a"));
-    let parent = world.server.tree().get("/p").unwrap().stat();
-    assert_eq!((world.server.last_zxid(), parent.pzxid), (Zxid(3), Zxid(4)));
+    let mut harness = StandaloneHarness::from_recovered(CoreConfig::default(), recovered);
+    let client = harness.connect();
+    harness.call_ok(&client, delete_request("/p/a"));
+    let parent = harness.server.tree().get("/p").unwrap().stat();
+    assert_eq!(
+        (harness.server.last_zxid(), parent.pzxid),
+        (Zxid(3), Zxid(4))
+    );
 }

@@ -16,7 +16,7 @@ use crate::{
     ConnId, Core, CoreConfig, Effect, IncomingRequest, Input, InputTime, WatchNotification,
 };
 
-pub(super) struct StandaloneWorld {
+pub(super) struct StandaloneHarness {
     pub(super) server: Core,
     pub(super) config: CoreConfig,
     pub(super) now: InputTime,
@@ -40,21 +40,21 @@ pub(super) struct StandaloneClient {
     pub(super) password: Bytes,
 }
 
-impl StandaloneWorld {
+impl StandaloneHarness {
     pub(super) fn new() -> Self {
         Self::with_config(CoreConfig::default())
     }
 
     pub(super) fn with_client() -> (Self, StandaloneClient) {
-        let mut world = Self::new();
-        let client = world.connect();
-        (world, client)
+        let mut harness = Self::new();
+        let client = harness.connect();
+        (harness, client)
     }
 
     pub(super) fn with_two_clients() -> (Self, StandaloneClient, StandaloneClient) {
-        let (mut world, first) = Self::with_client();
-        let second = world.connect();
-        (world, first, second)
+        let (mut harness, first) = Self::with_client();
+        let second = harness.connect();
+        (harness, first, second)
     }
 
     /// Starts a server with a change to the default configuration.
@@ -351,12 +351,12 @@ impl StandaloneWorld {
 }
 
 /// Starts a server with a change to the default configuration, and connects a client.
-pub(super) fn configured_world(
+pub(super) fn configured_harness(
     change: impl FnOnce(&mut CoreConfig),
-) -> (StandaloneWorld, StandaloneClient) {
-    let mut world = StandaloneWorld::with_config_change(change);
-    let client = world.connect();
-    (world, client)
+) -> (StandaloneHarness, StandaloneClient) {
+    let mut harness = StandaloneHarness::with_config_change(change);
+    let client = harness.connect();
+    (harness, client)
 }
 
 pub(super) fn recover(config: &CoreConfig, log: &[TxnRecord]) -> RecoveredState {

@@ -9,7 +9,7 @@ use zk_proto::{
     SetWatches, WatcherType, Zxid,
 };
 
-use super::standalone::{StandaloneClient, StandaloneWorld, configured_world};
+use super::standalone::{StandaloneClient, StandaloneHarness, configured_harness};
 use super::{
     acl_entry, add_auth_request, add_watch_request, check_op, check_watches_request,
     create_ephemeral_request, create_op, create_request, create_with_acl_request,
@@ -27,7 +27,7 @@ fn recursive_watch_request(path: &str) -> Request {
     add_watch_request(path, AddWatchMode::PersistentRecursive)
 }
 
-impl StandaloneWorld {
+impl StandaloneHarness {
     /// The effects of a write by another client, without its reply.
     fn events_of_write(&mut self, writer: &StandaloneClient, request: Request) -> Vec<String> {
         self.take_effects();
@@ -54,14 +54,14 @@ impl StandaloneWorld {
 
 #[test]
 fn an_event_comes_before_the_reply_that_shows_the_change() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.assert_no_node(&client, exists_request("/a", true));
-    world.call_ok(&client, get_children_request("/", true));
-    world.take_effects();
-    world.send(&client, create_request("/a"));
-    world.send(&client, get_data_request("/a", false));
-    world.flush();
-    world.assert_effects(&[
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.assert_no_node(&client, exists_request("/a", true));
+    harness.call_ok(&client, get_children_request("/", true));
+    harness.take_effects();
+    harness.send(&client, create_request("/a"));
+    harness.send(&client, get_data_request("/a", false));
+    harness.flush();
+    harness.assert_effects(&[
         "NodeCreated /a z2 to [1]",
         "NodeChildrenChanged / z2 to [1]",
         "reply 1 x3 z2 OK",
@@ -71,86 +71,86 @@ fn an_event_comes_before_the_reply_that_shows_the_change() {
 
 #[test]
 fn each_watch_reports_its_own_kind_of_change_once() {
-    let (mut world, watcher, writer) = StandaloneWorld::with_two_clients();
-    world.call_ok(&writer, create_request("/a"));
-    world.call_ok(&watcher, get_data_request("/a", true));
-    world.call_ok(&watcher, get_children_request("/a", true));
+    let (mut harness, watcher, writer) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&writer, create_request("/a"));
+    harness.call_ok(&watcher, get_data_request("/a", true));
+    harness.call_ok(&watcher, get_children_request("/a", true));
     let open = vec![Acl::open()];
-    world.assert_events(&writer, set_acl_request("/a", open), &[]);
+    harness.assert_events(&writer, set_acl_request("/a", open), &[]);
     let event = "NodeDataChanged /a z5 to [1]";
-    world.assert_events(&writer, set_data_request("/a", "x"), &[event]);
-    world.assert_events(&writer, set_data_request("/a", "y"), &[]);
+    harness.assert_events(&writer, set_data_request("/a", "x"), &[event]);
+    harness.assert_events(&writer, set_data_request("/a", "y"), &[]);
     let event = "NodeChildrenChanged /a z7 to [1]";
-    world.assert_events(&writer, create_request("/a/b"), &[event]);
-    world.assert_events(&writer, delete_request("/a/b"), &[]);
-    assert_eq!(world.server.counters().events, [0, 0, 1, 1]);
+    harness.assert_events(&writer, create_request("/a/b"), &[event]);
+    harness.assert_events(&writer, delete_request("/a/b"), &[]);
+    assert_eq!(harness.server.counters().events, [0, 0, 1, 1]);
 }
 
 #[test]
 fn a_client_that_watches_data_and_children_receives_one_event_for_a_deletion() {
-    let (mut world, watcher, writer) = StandaloneWorld::with_two_clients();
-    world.call_ok(&writer, create_request("/a"));
-    world.call_ok(&watcher, get_data_request("/a", true));
-    world.call_ok(&watcher, get_children_request("/a", true));
-    world.call_ok(&writer, get_children_request("/a", true));
-    world.call_ok(&writer, get_children_request("/", true));
+    let (mut harness, watcher, writer) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&writer, create_request("/a"));
+    harness.call_ok(&watcher, get_data_request("/a", true));
+    harness.call_ok(&watcher, get_children_request("/a", true));
+    harness.call_ok(&writer, get_children_request("/a", true));
+    harness.call_ok(&writer, get_children_request("/", true));
     let events = [
         "NodeDeleted /a z4 to [1]",
         "NodeDeleted /a z4 to [2]",
         "NodeChildrenChanged / z4 to [2]",
     ];
-    world.assert_events(&writer, delete_request("/a"), &events);
-    assert_eq!(world.server.watch_summary(), WatchSummary::default());
+    harness.assert_events(&writer, delete_request("/a"), &events);
+    assert_eq!(harness.server.watch_summary(), WatchSummary::default());
 }
 
 #[test]
 fn failed_reads_set_no_watch_except_exists_of_a_missing_znode() {
-    let (mut world, watcher, _) = StandaloneWorld::with_two_clients();
-    world.assert_no_node(&watcher, get_data_request("/a", true));
-    world.assert_no_node(&watcher, get_children_request("/a", true));
-    assert_eq!(world.server.watch_summary(), WatchSummary::default());
-    world.assert_no_node(&watcher, exists_request("/a", true));
-    assert_eq!(world.server.watch_summary().data_watches, 1);
+    let (mut harness, watcher, _) = StandaloneHarness::with_two_clients();
+    harness.assert_no_node(&watcher, get_data_request("/a", true));
+    harness.assert_no_node(&watcher, get_children_request("/a", true));
+    assert_eq!(harness.server.watch_summary(), WatchSummary::default());
+    harness.assert_no_node(&watcher, exists_request("/a", true));
+    assert_eq!(harness.server.watch_summary().data_watches, 1);
 }
 
 #[test]
 fn persistent_watches_stay_and_coexist_with_one_shot_ones() {
-    let (mut world, watcher, writer) = StandaloneWorld::with_two_clients();
-    let reply = world.call(&watcher, persistent_watch_request("/a"));
+    let (mut harness, watcher, writer) = StandaloneHarness::with_two_clients();
+    let reply = harness.call(&watcher, persistent_watch_request("/a"));
     assert_eq!(reply, Ok(Response::Code(ErrorCode::OK)));
-    world.call_ok(&watcher, recursive_watch_request("/a"));
-    world.assert_no_node(&watcher, exists_request("/a", true));
+    harness.call_ok(&watcher, recursive_watch_request("/a"));
+    harness.assert_no_node(&watcher, exists_request("/a", true));
     let event = "NodeCreated /a z3 to [1]";
-    world.assert_events(&writer, create_request("/a"), &[event]);
+    harness.assert_events(&writer, create_request("/a"), &[event]);
     let event = "NodeDataChanged /a z4 to [1]";
-    world.assert_events(&writer, set_data_request("/a", "x"), &[event]);
+    harness.assert_events(&writer, set_data_request("/a", "x"), &[event]);
     let events = [
         "NodeCreated /a/b z5 to [1]",
         "NodeChildrenChanged /a z5 to [1]",
     ];
-    world.assert_events(&writer, create_request("/a/b"), &events);
+    harness.assert_events(&writer, create_request("/a/b"), &events);
     let event = "NodeCreated /a/b/c z6 to [1]";
-    world.assert_events(&writer, create_request("/a/b/c"), &[event]);
+    harness.assert_events(&writer, create_request("/a/b/c"), &[event]);
     let event = "NodeDeleted /a/b/c z7 to [1]";
-    world.assert_events(&writer, delete_request("/a/b/c"), &[event]);
+    harness.assert_events(&writer, delete_request("/a/b/c"), &[event]);
     let events = [
         "NodeDeleted /a/b z8 to [1]",
         "NodeChildrenChanged /a z8 to [1]",
     ];
-    world.assert_events(&writer, delete_request("/a/b"), &events);
+    harness.assert_events(&writer, delete_request("/a/b"), &events);
     let event = "NodeDeleted /a z9 to [1]";
-    world.assert_events(&writer, delete_request("/a"), &[event]);
+    harness.assert_events(&writer, delete_request("/a"), &[event]);
 }
 
 #[test]
 fn each_kind_of_watch_receives_the_event() {
-    let (mut world, watcher, writer) = StandaloneWorld::with_two_clients();
-    let third = world.connect();
-    world.call_ok(&writer, create_request("/a"));
-    world.call_ok(&watcher, get_data_request("/a", true));
-    world.call_ok(&third, persistent_watch_request("/a"));
-    world.call_ok(&writer, recursive_watch_request("/"));
-    let lines = world.events_of_write(&writer, set_data_request("/a", "x"));
+    let (mut harness, watcher, writer) = StandaloneHarness::with_two_clients();
+    let third = harness.connect();
+    harness.call_ok(&writer, create_request("/a"));
+    harness.call_ok(&watcher, get_data_request("/a", true));
+    harness.call_ok(&third, persistent_watch_request("/a"));
+    harness.call_ok(&writer, recursive_watch_request("/"));
+    let lines = harness.events_of_write(&writer, set_data_request("/a", "x"));
     assert_eq!(lines.len(), 3);
     for conn in ["[1]", "[2]", "[3]"] {
         assert!(lines.iter().any(|line| line.ends_with(conn)), "{lines:?}");
@@ -159,17 +159,17 @@ fn each_kind_of_watch_receives_the_event() {
 
 #[test]
 fn the_events_of_a_multi_come_in_order_before_its_reply() {
-    let (mut world, watcher, _) = StandaloneWorld::with_two_clients();
-    world.call_ok(&watcher, recursive_watch_request("/"));
-    world.take_effects();
+    let (mut harness, watcher, _) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&watcher, recursive_watch_request("/"));
+    harness.take_effects();
     let ops = vec![
         create_op("/a"),
         set_data_op("/a", 0),
         check_op("/a", 1),
         delete_op("/a"),
     ];
-    world.call_ok(&watcher, Request::Multi(ops));
-    world.assert_effects(&[
+    harness.call_ok(&watcher, Request::Multi(ops));
+    harness.assert_effects(&[
         "NodeCreated /a z3 to [1]",
         "NodeDataChanged /a z3 to [1]",
         "NodeDeleted /a z3 to [1]",
@@ -179,46 +179,46 @@ fn the_events_of_a_multi_come_in_order_before_its_reply() {
 
 #[test]
 fn a_failed_multi_causes_no_events() {
-    let (mut world, watcher, writer) = StandaloneWorld::with_two_clients();
-    world.call_ok(&watcher, recursive_watch_request("/"));
+    let (mut harness, watcher, writer) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&watcher, recursive_watch_request("/"));
     let ops = vec![create_op("/a"), delete_op("/none")];
-    world.assert_events(&writer, Request::Multi(ops), &[]);
+    harness.assert_events(&writer, Request::Multi(ops), &[]);
 }
 
 #[test]
 fn the_deletion_of_a_sessions_ephemerals_causes_events() {
-    let (mut world, watcher, writer) = StandaloneWorld::with_two_clients();
-    world.call_ok(&writer, create_ephemeral_request("/e"));
-    world.call_ok(&watcher, exists_request("/e", true));
-    world.call_ok(&watcher, get_children_request("/", true));
-    world.call_ok(&writer, exists_request("/e", true));
+    let (mut harness, watcher, writer) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&writer, create_ephemeral_request("/e"));
+    harness.call_ok(&watcher, exists_request("/e", true));
+    harness.call_ok(&watcher, get_children_request("/", true));
+    harness.call_ok(&writer, exists_request("/e", true));
     let events = [
         "NodeDeleted /e z4 to [2]",
         "close 2 SessionClosed",
         "NodeDeleted /e z4 to [1]",
         "NodeChildrenChanged / z4 to [1]",
     ];
-    world.assert_events(&writer, Request::CloseSession, &events);
+    harness.assert_events(&writer, Request::CloseSession, &events);
 }
 
 #[test]
 fn only_clients_that_may_read_the_znode_at_the_change_receive_the_event() {
-    let (mut world, watcher, writer) = StandaloneWorld::with_two_clients();
-    world.call_ok(&writer, add_auth_request("u:p"));
-    world.call_ok(&watcher, recursive_watch_request("/"));
+    let (mut harness, watcher, writer) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&writer, add_auth_request("u:p"));
+    harness.call_ok(&watcher, recursive_watch_request("/"));
     let own = || vec![acl_entry(Perms::ALL, "auth", "")];
     let secret = create_with_acl_request("/s", "", own());
-    world.assert_events(&writer, secret, &[]);
-    world.assert_events(&writer, set_data_request("/s", "x"), &[]);
+    harness.assert_events(&writer, secret, &[]);
+    harness.assert_events(&writer, set_data_request("/s", "x"), &[]);
     let open = vec![Acl::open()];
-    world.events_of_write(&writer, set_acl_request("/s", open));
+    harness.events_of_write(&writer, set_acl_request("/s", open));
     let event = "NodeDataChanged /s z6 to [1]";
-    world.assert_events(&writer, set_data_request("/s", "y"), &[event]);
-    world.call_ok(&watcher, exists_request("/s", true));
-    world.events_of_write(&writer, set_acl_request("/s", own()));
-    world.assert_events(&writer, delete_request("/s"), &[]);
-    assert_eq!(world.server.counters().events_withheld, 3);
-    let found = world.call(&watcher, check_watches_request("/s", 2));
+    harness.assert_events(&writer, set_data_request("/s", "y"), &[event]);
+    harness.call_ok(&watcher, exists_request("/s", true));
+    harness.events_of_write(&writer, set_acl_request("/s", own()));
+    harness.assert_events(&writer, delete_request("/s"), &[]);
+    assert_eq!(harness.server.counters().events_withheld, 3);
+    let found = harness.call(&watcher, check_watches_request("/s", 2));
     assert!(found.is_ok(), "a withheld event does not remove the watch");
 }
 
@@ -226,13 +226,13 @@ fn only_clients_that_may_read_the_znode_at_the_change_receive_the_event() {
 /// before.
 #[test]
 fn no_watch_shows_whether_an_unreadable_znode_changed() {
-    let (mut world, spy, writer) = StandaloneWorld::with_two_clients();
-    world.call_ok(&writer, add_auth_request("u:p"));
+    let (mut harness, spy, writer) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&writer, add_auth_request("u:p"));
     let own = vec![acl_entry(Perms::ALL, "auth", "")];
-    world.call_ok(&writer, create_with_acl_request("/s", "", own));
-    world.call_ok(&writer, create_request("/s/1"));
-    world.call_ok(&writer, set_data_request("/s", "x"));
-    let last = world.server.last_zxid().0;
+    harness.call_ok(&writer, create_with_acl_request("/s", "", own));
+    harness.call_ok(&writer, create_request("/s/1"));
+    harness.call_ok(&writer, set_data_request("/s", "x"));
+    let last = harness.server.last_zxid().0;
     for since in 0..=last + 1 {
         let watches = SetWatches {
             relative_zxid: Zxid(since),
@@ -241,34 +241,34 @@ fn no_watch_shows_whether_an_unreadable_znode_changed() {
             child: strings(&["/s"]),
             persistent: None,
         };
-        assert_eq!(world.resend_watches(&spy, watches), [""; 0]);
-        world.events_of_write(&writer, set_data_request("/s", "y"));
-        world.events_of_write(&writer, create_request(&alloc::format!("/s/{since}-")));
+        assert_eq!(harness.resend_watches(&spy, watches), [""; 0]);
+        harness.events_of_write(&writer, set_data_request("/s", "y"));
+        harness.events_of_write(&writer, create_request(&alloc::format!("/s/{since}-")));
         for kind in [1, 2] {
-            world.call_ok(&spy, check_watches_request("/s", kind));
-            world.call_ok(&spy, remove_watches_request("/s", kind));
+            harness.call_ok(&spy, check_watches_request("/s", kind));
+            harness.call_ok(&spy, remove_watches_request("/s", kind));
         }
     }
 }
 
 #[test]
 fn children_events_need_read_on_the_parent() {
-    let (mut world, watcher, writer) = StandaloneWorld::with_two_clients();
-    world.call_ok(&writer, add_auth_request("u:p"));
-    world.call_ok(&writer, create_request("/p"));
-    world.call_ok(&watcher, get_children_request("/p", true));
+    let (mut harness, watcher, writer) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&writer, add_auth_request("u:p"));
+    harness.call_ok(&writer, create_request("/p"));
+    harness.call_ok(&watcher, get_children_request("/p", true));
     let own = vec![acl_entry(Perms::ALL, "auth", "")];
-    world.call_ok(&writer, set_acl_request("/p", own));
-    world.assert_events(&writer, create_request("/p/c"), &[]);
+    harness.call_ok(&writer, set_acl_request("/p", own));
+    harness.assert_events(&writer, create_request("/p/c"), &[]);
 }
 
 #[test]
 fn set_watches_sends_the_missed_events() {
-    let (mut world, client, writer) = StandaloneWorld::with_two_clients();
-    world.create_all(&writer, &["/same", "/changed", "/parent", "/still"]);
-    let relative_zxid = world.server.last_zxid();
-    world.call_ok(&writer, set_data_request("/changed", "x"));
-    world.call_ok(&writer, create_request("/parent/child"));
+    let (mut harness, client, writer) = StandaloneHarness::with_two_clients();
+    harness.create_all(&writer, &["/same", "/changed", "/parent", "/still"]);
+    let relative_zxid = harness.server.last_zxid();
+    harness.call_ok(&writer, set_data_request("/changed", "x"));
+    harness.call_ok(&writer, create_request("/parent/child"));
     let watches = SetWatches {
         relative_zxid,
         data: strings(&["/same", "/changed", "/gone"]),
@@ -276,7 +276,7 @@ fn set_watches_sends_the_missed_events() {
         child: strings(&["/still", "/parent", "/gone"]),
         persistent: None,
     };
-    let lines = world.resend_watches(&client, watches);
+    let lines = harness.resend_watches(&client, watches);
     assert_eq!(
         lines,
         [
@@ -295,7 +295,7 @@ fn set_watches_sends_the_missed_events() {
         ("/parent", 1, false),
         ("/gone", 1, false),
     ] {
-        let found = world
+        let found = harness
             .call(&client, check_watches_request(path, kind))
             .is_ok();
         assert_eq!(found, is_set, "{path} {kind}");
@@ -304,25 +304,25 @@ fn set_watches_sends_the_missed_events() {
 
 #[test]
 fn set_watches_registers_persistent_watches_without_missed_events() {
-    let (mut world, client, writer) = StandaloneWorld::with_two_clients();
-    world.call_ok(&writer, create_request("/a"));
+    let (mut harness, client, writer) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&writer, create_request("/a"));
     let watches = SetWatches {
         persistent: Some((strings(&["/a"]), strings(&["/r"]))),
         ..SetWatches::default()
     };
-    assert_eq!(world.resend_watches(&client, watches), [""; 0]);
+    assert_eq!(harness.resend_watches(&client, watches), [""; 0]);
     let event = "NodeDataChanged /a z4 to [1]";
-    world.assert_events(&writer, set_data_request("/a", "x"), &[event]);
+    harness.assert_events(&writer, set_data_request("/a", "x"), &[event]);
     let event = "NodeCreated /r z5 to [1]";
-    world.assert_events(&writer, create_request("/r"), &[event]);
+    harness.assert_events(&writer, create_request("/r"), &[event]);
 }
 
 #[test]
 fn set_watches_reports_nothing_about_unreadable_znodes() {
-    let (mut world, client, writer) = StandaloneWorld::with_two_clients();
-    world.call_ok(&writer, add_auth_request("u:p"));
+    let (mut harness, client, writer) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&writer, add_auth_request("u:p"));
     let own = vec![acl_entry(Perms::ALL, "auth", "")];
-    world.call_ok(&writer, create_with_acl_request("/s", "", own));
+    harness.call_ok(&writer, create_with_acl_request("/s", "", own));
     let watches = SetWatches {
         relative_zxid: Zxid(0),
         data: strings(&["/s"]),
@@ -330,9 +330,9 @@ fn set_watches_reports_nothing_about_unreadable_znodes() {
         child: strings(&["/s"]),
         persistent: None,
     };
-    assert_eq!(world.resend_watches(&client, watches.clone()), [""; 0]);
-    world.call_ok(&client, add_auth_request("u:p"));
-    assert_eq!(world.resend_watches(&client, watches).len(), 3);
+    assert_eq!(harness.resend_watches(&client, watches.clone()), [""; 0]);
+    harness.call_ok(&client, add_auth_request("u:p"));
+    assert_eq!(harness.resend_watches(&client, watches).len(), 3);
 }
 
 #[test]
@@ -346,47 +346,47 @@ fn watches_are_checked_and_removed_by_type() {
         }),
     ];
     for (kind, set) in WATCH_TYPES {
-        let (mut world, client, _) = StandaloneWorld::with_two_clients();
-        world.call_ok(&client, set());
+        let (mut harness, client, _) = StandaloneHarness::with_two_clients();
+        harness.call_ok(&client, set());
         for (other, _) in WATCH_TYPES {
-            let found = world.call(&client, check_watches_request("/", other.to_raw()));
+            let found = harness.call(&client, check_watches_request("/", other.to_raw()));
             assert_eq!(found.is_ok(), kind == other, "{kind:?} {other:?}");
             if other != kind {
                 let request = remove_watches_request("/", other.to_raw());
-                world.assert_error(&client, request, ErrorCode::NO_WATCHER);
+                harness.assert_error(&client, request, ErrorCode::NO_WATCHER);
             }
         }
         let any = WatcherType::Any.to_raw();
-        let reply = world.call(&client, check_watches_request("/", any));
+        let reply = harness.call(&client, check_watches_request("/", any));
         assert_eq!(reply, Ok(Response::Empty));
-        let reply = world.call(&client, remove_watches_request("/", kind.to_raw()));
+        let reply = harness.call(&client, remove_watches_request("/", kind.to_raw()));
         assert_eq!(reply, Ok(Response::Empty));
         let request = check_watches_request("/", any);
-        world.assert_error(&client, request, ErrorCode::NO_WATCHER);
-        assert_eq!(world.server.watch_summary(), WatchSummary::default());
+        harness.assert_error(&client, request, ErrorCode::NO_WATCHER);
+        assert_eq!(harness.server.watch_summary(), WatchSummary::default());
     }
 }
 
 #[test]
 fn the_type_any_removes_every_watch_of_the_connection_on_the_path() {
-    let (mut world, client, other) = StandaloneWorld::with_two_clients();
+    let (mut harness, client, other) = StandaloneHarness::with_two_clients();
     for request in [
         get_data_request("/", true),
         get_children_request("/", true),
         persistent_watch_request("/"),
         recursive_watch_request("/"),
     ] {
-        world.call_ok(&client, request);
+        harness.call_ok(&client, request);
     }
-    world.call_ok(&other, get_data_request("/", true));
-    world.call_ok(&client, remove_watches_request("/", 3));
-    let left = world.server.watch_summary();
+    harness.call_ok(&other, get_data_request("/", true));
+    harness.call_ok(&client, remove_watches_request("/", 3));
+    let left = harness.server.watch_summary();
     assert_eq!((left.data_watches, left.child_watches), (1, 0));
 }
 
 #[test]
 fn unknown_watch_types_and_modes_are_malformed() {
-    let (mut world, client, _) = StandaloneWorld::with_two_clients();
+    let (mut harness, client, _) = StandaloneHarness::with_two_clients();
     for request in [
         check_watches_request("/", 0),
         remove_watches_request("/", 6),
@@ -395,24 +395,24 @@ fn unknown_watch_types_and_modes_are_malformed() {
             mode: 2,
         }),
     ] {
-        world.assert_error(&client, request, ErrorCode::MARSHALLING_ERROR);
+        harness.assert_error(&client, request, ErrorCode::MARSHALLING_ERROR);
     }
 }
 
-/// A world whose limit has room for this many watches with this many bytes in their paths.
-fn world_with_watch_limit(
+/// A harness whose limit has room for this many watches with this many bytes in their paths.
+fn harness_with_watch_limit(
     watches: usize,
     path_bytes: usize,
-) -> (StandaloneWorld, StandaloneClient) {
+) -> (StandaloneHarness, StandaloneClient) {
     let bytes = watches * Limits::WATCH_OVERHEAD_BYTES + path_bytes;
-    configured_world(|config| config.limits.watch_bytes_per_session_max = bytes)
+    configured_harness(|config| config.limits.watch_bytes_per_session_max = bytes)
 }
 
 #[test]
 fn the_number_of_watches_is_limited_and_a_refused_request_sets_none() {
-    let (mut world, client) = world_with_watch_limit(2, 4);
-    world.assert_no_node(&client, exists_request("/1", true));
-    world.assert_no_node(&client, exists_request("/2", true));
+    let (mut harness, client) = harness_with_watch_limit(2, 4);
+    harness.assert_no_node(&client, exists_request("/1", true));
+    harness.assert_no_node(&client, exists_request("/2", true));
     for request in [
         exists_request("/3", true),
         get_data_request("/", true),
@@ -424,26 +424,26 @@ fn the_number_of_watches_is_limited_and_a_refused_request_sets_none() {
             ..SetWatches::default()
         }),
     ] {
-        world.assert_error(&client, request, ErrorCode::QUOTA_EXCEEDED);
+        harness.assert_error(&client, request, ErrorCode::QUOTA_EXCEEDED);
     }
-    assert_eq!(world.server.watch_summary().data_watches, 2);
-    let reply = world.call(&client, exists_request("/2", true));
+    assert_eq!(harness.server.watch_summary().data_watches, 2);
+    let reply = harness.call(&client, exists_request("/2", true));
     assert_eq!(
         reply,
         Err(ErrorCode::NO_NODE),
         "setting the same watch again adds none"
     );
-    world.call_ok(&client, get_data_request("/", false));
+    harness.call_ok(&client, get_data_request("/", false));
 }
 
 #[test]
 fn the_bytes_of_watched_paths_are_limited() {
-    let (mut world, client) = world_with_watch_limit(3, 10);
+    let (mut harness, client) = harness_with_watch_limit(3, 10);
     let of_data = |path: &str| SetWatches {
         data: strings(&[path]),
         ..SetWatches::default()
     };
-    world.assert_no_node(&client, exists_request("/12345", true));
+    harness.assert_no_node(&client, exists_request("/12345", true));
     let long = alloc::format!("/1234{}", "x".repeat(Limits::WATCH_OVERHEAD_BYTES));
     for request in [
         exists_request(&long, true),
@@ -452,10 +452,10 @@ fn the_bytes_of_watched_paths_are_limited() {
         persistent_watch_request("/1"),
     ] {
         let fits = matches!(&request, Request::AddWatch(add) if add.path == "/1");
-        let result = world.call(&client, request);
+        let result = harness.call(&client, request);
         assert_eq!(result.err(), (!fits).then_some(ErrorCode::QUOTA_EXCEEDED));
     }
-    let refusals = world.take_effect_lines();
+    let refusals = harness.take_effect_lines();
     let refusals = refusals
         .iter()
         .filter(|line| line.ends_with("limits.watchBytesPerSession"));
@@ -464,7 +464,7 @@ fn the_bytes_of_watched_paths_are_limited() {
 
 #[test]
 fn a_path_that_is_too_long_to_be_created_is_not_watched() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     for path in ["x".repeat(64 << 10), "/x".repeat(1_001)] {
         let path = alloc::format!("/{path}");
         let registered = SetWatches {
@@ -477,39 +477,39 @@ fn a_path_that_is_too_long_to_be_created_is_not_watched() {
             recursive_watch_request(&path),
             Request::SetWatches(registered),
         ] {
-            world.assert_error(&client, request, ErrorCode::BAD_ARGUMENTS);
+            harness.assert_error(&client, request, ErrorCode::BAD_ARGUMENTS);
         }
-        world.assert_no_node(&client, exists_request(&path, false));
+        harness.assert_no_node(&client, exists_request(&path, false));
     }
-    assert_eq!(world.server.watch_summary(), WatchSummary::default());
+    assert_eq!(harness.server.watch_summary(), WatchSummary::default());
 }
 
 /// The server handles a setWatches with many paths in chunks. It answers later requests of the
 /// same client after the setWatches.
 #[test]
 fn many_watches_are_set_in_chunks_and_replies_keep_their_order() {
-    let (mut world, client, other) = StandaloneWorld::with_two_clients();
+    let (mut harness, client, other) = StandaloneHarness::with_two_clients();
     let paths: Vec<String> = (0..5_000).map(|path| alloc::format!("/{path}")).collect();
     let watches = SetWatches {
         exist: paths.clone(),
         ..SetWatches::default()
     };
     let asked = [
-        world.send(&client, create_request("/a")),
-        world.send(&client, Request::SetWatches(watches)),
-        world.send(&client, get_data_request("/a", false)),
+        harness.send(&client, create_request("/a")),
+        harness.send(&client, Request::SetWatches(watches)),
+        harness.send(&client, get_data_request("/a", false)),
     ];
-    world.take_effects();
-    world.runs_single_turns = true;
-    world.flush();
-    let asked_meanwhile = world.send(&client, get_data_request("/", false));
-    world.send(&other, create_request("/4999"));
-    while !world.has_node("/4999") {
-        world.flush();
+    harness.take_effects();
+    harness.runs_single_turns = true;
+    harness.flush();
+    let asked_meanwhile = harness.send(&client, get_data_request("/", false));
+    harness.send(&other, create_request("/4999"));
+    while !harness.has_node("/4999") {
+        harness.flush();
     }
-    assert!(world.server.watch_summary().data_watches < 400);
-    world.finish_work();
-    let effects = world.take_effects();
+    assert!(harness.server.watch_summary().data_watches < 400);
+    harness.finish_work();
+    let effects = harness.take_effects();
     let replies = effects.iter().filter_map(|effect| match effect {
         Effect::Reply { conn, header, .. } if *conn == client.conn => Some(header),
         _ => None,
@@ -519,24 +519,24 @@ fn many_watches_are_set_in_chunks_and_replies_keep_their_order() {
     assert_eq!(order, [&asked[..], &[asked_meanwhile]].concat());
     assert!(replies.iter().all(|header| header.err == ErrorCode::OK));
     assert!(replies.is_sorted_by_key(|header| header.zxid));
-    assert_eq!(world.server.watch_summary().data_watches, paths.len() - 1);
+    assert_eq!(harness.server.watch_summary().data_watches, paths.len() - 1);
 }
 
 #[test]
 fn reads_behind_a_long_read_do_not_see_a_later_write_of_their_session() {
-    let (mut world, client, _) = StandaloneWorld::with_two_clients();
-    world.call_ok(&client, create_request("/p"));
+    let (mut harness, client, _) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&client, create_request("/p"));
     let children = (0..3_000).map(|child| create_op(&alloc::format!("/p/{child}")));
-    world
+    harness
         .call(&client, Request::Multi(children.collect()))
         .unwrap();
-    world.take_effects();
-    let first = world.send(&client, create_request("/a"));
-    let list = world.send(&client, get_children_request("/p", false));
-    let read = world.send(&client, exists_request("/b", false));
-    let last = world.send(&client, create_request("/b"));
-    world.flush();
-    let lines = world.take_effect_lines();
+    harness.take_effects();
+    let first = harness.send(&client, create_request("/a"));
+    let list = harness.send(&client, get_children_request("/p", false));
+    let read = harness.send(&client, exists_request("/b", false));
+    let last = harness.send(&client, create_request("/b"));
+    harness.flush();
+    let lines = harness.take_effect_lines();
     let expected = [
         (first, "z5 OK"),
         (list, "z5 OK"),
@@ -549,17 +549,17 @@ fn reads_behind_a_long_read_do_not_see_a_later_write_of_their_session() {
 
 #[test]
 fn reads_that_become_long_before_a_write_end_their_connection() {
-    let (mut world, client, _) = StandaloneWorld::with_two_clients();
-    world.take_effects();
+    let (mut harness, client, _) = StandaloneHarness::with_two_clients();
+    harness.take_effects();
     let children = (0..1_000).map(|child| create_op(&alloc::format!("/{child}")));
-    world.send(&client, Request::Multi(children.collect()));
+    harness.send(&client, Request::Multi(children.collect()));
     let lists = vec![get_children_op("/", false); 100];
-    world.send(&client, Request::MultiRead(lists));
-    world.send(&client, create_request("/last"));
-    world.flush();
-    let lines = world.take_effect_lines();
+    harness.send(&client, Request::MultiRead(lists));
+    harness.send(&client, create_request("/last"));
+    harness.flush();
+    let lines = harness.take_effect_lines();
     assert_eq!(lines[1..], ["close 1 ReadsDelayWrite"]);
-    assert!(world.has_node("/last"));
+    assert!(harness.has_node("/last"));
 }
 
 /// A client that loses its connection resends its watches from the zxid of its last reply. It
@@ -575,28 +575,28 @@ fn no_event_up_to_the_zxid_of_a_long_reply_follows_that_reply() {
     let list = get_children_request("/p", false);
     for request in [set_watches, list, multi_read, get_ephemerals_request("/")] {
         let op = request.op();
-        let (mut world, client, other) = StandaloneWorld::with_two_clients();
-        world.call_ok(&client, create_request("/p"));
+        let (mut harness, client, other) = StandaloneHarness::with_two_clients();
+        harness.call_ok(&client, create_request("/p"));
         let ephemeral =
             |path: String| create_with_op_code(OpCode::CREATE, &path, CreateMode::Ephemeral);
         let ops = paths().map(ephemeral).map(MultiOp::Create).collect();
-        world.call_ok(&client, Request::Multi(ops));
-        world.call_ok(&client, get_data_request("/p", true));
-        world.take_effects();
-        world.advance_time(1_000);
-        world.runs_single_turns = true;
-        world.send(&client, request);
-        world.send(&other, set_data_request("/p", "new"));
-        while world.has_work() {
-            world.flush();
+        harness.call_ok(&client, Request::Multi(ops));
+        harness.call_ok(&client, get_data_request("/p", true));
+        harness.take_effects();
+        harness.advance_time(1_000);
+        harness.runs_single_turns = true;
+        harness.send(&client, request);
+        harness.send(&other, set_data_request("/p", "new"));
+        while harness.has_work() {
+            harness.flush();
         }
-        let effects = world.take_effects().into_iter();
+        let effects = harness.take_effects().into_iter();
         let received = effects.filter_map(|effect| match effect {
             Effect::Reply { conn, header, .. } if conn == client.conn => Some((header.zxid, false)),
             Effect::Notify { notification, .. } => Some((notification.zxid, true)),
             _ => None,
         });
-        let written = world.server.last_zxid();
+        let written = harness.server.last_zxid();
         let expected = [(Zxid(written.0 - 1), false), (written, true)];
         assert_eq!(received.collect::<Vec<_>>(), expected, "{op}");
     }
@@ -604,19 +604,19 @@ fn no_event_up_to_the_zxid_of_a_long_reply_follows_that_reply() {
 
 #[test]
 fn a_close_session_waits_for_the_watches_that_are_being_set() {
-    let (mut world, client, _) = StandaloneWorld::with_two_clients();
+    let (mut harness, client, _) = StandaloneHarness::with_two_clients();
     let watches = SetWatches {
         exist: (0..5_000).map(|path| alloc::format!("/{path}")).collect(),
         ..SetWatches::default()
     };
-    world.take_effects();
+    harness.take_effects();
     let asked = [
-        world.send(&client, Request::SetWatches(watches)),
-        world.send(&client, get_data_request("/", false)),
-        world.send(&client, Request::CloseSession),
+        harness.send(&client, Request::SetWatches(watches)),
+        harness.send(&client, get_data_request("/", false)),
+        harness.send(&client, Request::CloseSession),
     ];
-    world.flush();
-    let lines = world.take_effect_lines();
+    harness.flush();
+    let lines = harness.take_effect_lines();
     let [first, second, last] = asked.map(|xid| alloc::format!("reply 1 x{}", xid.0));
     let expected = [
         alloc::format!("{first} z2 OK"),
@@ -626,34 +626,34 @@ fn a_close_session_waits_for_the_watches_that_are_being_set() {
     ];
     assert_eq!(lines, expected);
     // The server removes the watches that were already set, in chunks.
-    (0..50).for_each(|_| world.advance_time(1));
-    assert_eq!(world.server.watch_summary(), WatchSummary::default());
+    (0..50).for_each(|_| harness.advance_time(1));
+    assert_eq!(harness.server.watch_summary(), WatchSummary::default());
 }
 
 #[test]
 fn watches_end_with_their_connection() {
-    let (mut world, client, _) = StandaloneWorld::with_two_clients();
-    world.call_ok(&client, get_data_request("/", true));
-    world.call_ok(&client, persistent_watch_request("/a"));
-    world.disconnect(client.conn);
-    assert_eq!(world.server.watch_summary(), WatchSummary::default());
+    let (mut harness, client, _) = StandaloneHarness::with_two_clients();
+    harness.call_ok(&client, get_data_request("/", true));
+    harness.call_ok(&client, persistent_watch_request("/a"));
+    harness.disconnect(client.conn);
+    assert_eq!(harness.server.watch_summary(), WatchSummary::default());
 }
 
 #[test]
 fn the_list_of_watches_resumes_at_any_cursor() {
-    let (mut world, first, second) = StandaloneWorld::with_two_clients();
+    let (mut harness, first, second) = StandaloneHarness::with_two_clients();
     // Sessions are listed in the order of their ids, which are random.
     let (first, second) = if first.session < second.session {
         (first, second)
     } else {
         (second, first)
     };
-    world.assert_no_node(&second, exists_request("/b", true));
-    world.assert_no_node(&first, exists_request("/b", true));
-    world.assert_no_node(&first, exists_request("/a", true));
-    world.call_ok(&first, get_children_request("/", true));
+    harness.assert_no_node(&second, exists_request("/b", true));
+    harness.assert_no_node(&first, exists_request("/b", true));
+    harness.assert_no_node(&first, exists_request("/a", true));
+    harness.call_ok(&first, get_children_request("/", true));
     let (one, two) = (first.session, second.session);
-    let watches = |position| world.server.watches_from(position).collect::<Vec<_>>();
+    let watches = |position| harness.server.watches_from(position).collect::<Vec<_>>();
     let all = [(1, "/b", vec![two, one]), (2, "/a", vec![one])];
     assert_eq!(watches(0), all);
     assert_eq!(watches(1), [(2, "/a", vec![one])]);
@@ -663,5 +663,5 @@ fn the_list_of_watches_resumes_at_any_cursor() {
         data_watches: 3,
         child_watches: 1,
     };
-    assert_eq!(world.server.watch_summary(), expected);
+    assert_eq!(harness.server.watch_summary(), expected);
 }

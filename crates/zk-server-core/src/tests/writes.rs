@@ -1,9 +1,8 @@
 //! The effects of writes, and the reasons to refuse them.
 
-use alloc::format;
 use alloc::string::String;
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 
 use bytes::Bytes;
 use zk_proto::{
@@ -11,7 +10,7 @@ use zk_proto::{
     Stat, TTL_MS_MAX, Txn, Xid, Zxid,
 };
 
-use super::standalone::{StandaloneClient, StandaloneWorld, configured_world};
+use super::standalone::{StandaloneClient, StandaloneHarness, configured_harness};
 use super::{
     acl_entry, add_auth_request, check_op, create_ephemeral_request, create_mode_op,
     create_mode_request, create_op, create_request, create_sequential_request, create_ttl_request,
@@ -23,11 +22,11 @@ use crate::CoreConfig;
 
 const BAD_ARGUMENTS: ErrorCode = ErrorCode::BAD_ARGUMENTS;
 
-fn stat(world: &StandaloneWorld, path: &str) -> Stat {
-    world.server.tree().get(path).unwrap().stat()
+fn stat(harness: &StandaloneHarness, path: &str) -> Stat {
+    harness.server.tree().get(path).unwrap().stat()
 }
 
-impl StandaloneWorld {
+impl StandaloneHarness {
     /// Checks that each write fails with its code, and is logged as an error.
     fn assert_refused(
         &mut self,
@@ -57,61 +56,62 @@ fn clear_data_request(path: &str, version: i32) -> Request {
     }
 }
 
-fn with_extended_types() -> (StandaloneWorld, StandaloneClient) {
-    configured_world(|config| config.extended_types = true)
+fn with_extended_types() -> (StandaloneHarness, StandaloneClient) {
+    configured_harness(|config| config.extended_types = true)
 }
 
 #[test]
 fn create_returns_the_path_and_create2_also_the_stat() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    let reply = world.call(&client, create_request("/a"));
+    let (mut harness, client) = StandaloneHarness::with_client();
+    let reply = harness.call(&client, create_request("/a"));
     assert_eq!(reply, Ok(Response::Path("/a".into())));
     let create2 = create_with_op_code(OpCode::CREATE2, "/b", CreateMode::Persistent);
-    let Ok(Response::PathAndStat(path, returned)) = world.call(&client, Request::Create(create2))
+    let Ok(Response::PathAndStat(path, returned)) = harness.call(&client, Request::Create(create2))
     else {
         panic!("create2 returns the path and the Stat");
     };
-    assert_eq!((path.as_str(), returned), ("/b", stat(&world, "/b")));
+    assert_eq!((path.as_str(), returned), ("/b", stat(&harness, "/b")));
     let fields = (returned.czxid, returned.pzxid, returned.version);
     assert_eq!(fields, (Zxid(3), Zxid(3), 0));
-    assert_eq!(returned.ctime, world.now.wall_ms);
+    assert_eq!(returned.ctime, harness.now.wall_ms);
 }
 
 #[test]
 fn a_sequential_name_ends_with_the_parents_counter() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_request("/q"));
-    let next = |world: &mut StandaloneWorld, path, mode| {
-        let Ok(Response::Path(path)) = world.call(&client, create_mode_request(path, mode)) else {
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_request("/q"));
+    let next = |harness: &mut StandaloneHarness, path, mode| {
+        let Ok(Response::Path(path)) = harness.call(&client, create_mode_request(path, mode))
+        else {
             panic!("create returns the path");
         };
         path
     };
     let mode = CreateMode::PersistentSequential;
-    assert_eq!(next(&mut world, "/q/n-", mode), "/q/n-0000000000");
+    assert_eq!(next(&mut harness, "/q/n-", mode), "/q/n-0000000000");
     let mode = CreateMode::EphemeralSequential;
-    assert_eq!(next(&mut world, "/q/", mode), "/q/0000000001");
-    world.call_ok(&client, delete_request("/q/n-0000000000"));
-    assert_eq!(next(&mut world, "/q/n-", mode), "/q/n-0000000002");
-    let owner = stat(&world, "/q/0000000001").ephemeral_owner;
+    assert_eq!(next(&mut harness, "/q/", mode), "/q/0000000001");
+    harness.call_ok(&client, delete_request("/q/n-0000000000"));
+    assert_eq!(next(&mut harness, "/q/n-", mode), "/q/n-0000000002");
+    let owner = stat(&harness, "/q/0000000001").ephemeral_owner;
     assert_eq!(owner, client.session.0);
 }
 
 #[test]
 fn pipelined_sequential_names_differ() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     for _ in 0..3 {
-        world.send(&client, create_sequential_request("/n"));
+        harness.send(&client, create_sequential_request("/n"));
     }
-    world.flush();
+    harness.flush();
     for path in ["/n0000000000", "/n0000000001", "/n0000000002"] {
-        assert!(world.has_node(path), "{path}");
+        assert!(harness.has_node(path), "{path}");
     }
 }
 
 #[test]
 fn only_the_operation_create_container_makes_a_container() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     for (op, mode, path, is_container) in [
         (OpCode::CREATE_CONTAINER, CreateMode::Container, "/c", true),
         (OpCode::CREATE_CONTAINER, CreateMode::Persistent, "/d", true),
@@ -119,19 +119,19 @@ fn only_the_operation_create_container_makes_a_container() {
         (OpCode::CREATE, CreateMode::Container, "/f", false),
     ] {
         let create = create_with_op_code(op, path, mode);
-        let made = world.call(&client, Request::Create(create));
+        let made = harness.call(&client, Request::Create(create));
         let has_stat = matches!(made, Ok(Response::PathAndStat(..)));
         assert_eq!(has_stat, is_container, "{path}");
-        let txn = &world.log.last().unwrap().txn;
+        let txn = &harness.log.last().unwrap().txn;
         assert_eq!(matches!(txn, Txn::CreateContainer { .. }), is_container);
-        assert_eq!(stat(&world, path).ephemeral_owner, 0);
+        assert_eq!(stat(&harness, path).ephemeral_owner, 0);
     }
-    assert_eq!(world.server.tree().containers().count(), 3);
+    assert_eq!(harness.server.tree().containers().count(), 3);
 }
 
 #[test]
 fn within_a_multi_the_flags_can_also_make_a_container() {
-    let (mut world, client) = with_extended_types();
+    let (mut harness, client) = with_extended_types();
     let ops = [
         (OpCode::CREATE, "/a", CreateMode::Container),
         (OpCode::CREATE2, "/b", CreateMode::Container),
@@ -139,16 +139,16 @@ fn within_a_multi_the_flags_can_also_make_a_container() {
         (OpCode::CREATE_TTL, "/d", CreateMode::Persistent),
     ];
     let ops = ops.map(|(op, path, mode)| MultiOp::Create(create_with_op_code(op, path, mode)));
-    world.call_ok(&client, Request::Multi(ops.into()));
-    let containers = world.server.tree().containers();
+    harness.call_ok(&client, Request::Multi(ops.into()));
+    let containers = harness.server.tree().containers();
     assert_eq!(containers.count(), 3);
-    assert_eq!(stat(&world, "/d").ephemeral_owner, 0);
+    assert_eq!(stat(&harness, "/d").ephemeral_owner, 0);
 }
 
 #[test]
 fn a_time_to_live_needs_extended_types_and_has_limits() {
     let mode = CreateMode::PersistentWithTtl;
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     let cases = [
         (
             create_ttl_request("/t", mode, 1_000),
@@ -160,8 +160,8 @@ fn a_time_to_live_needs_extended_types_and_has_limits() {
             BAD_ARGUMENTS,
         ),
     ];
-    world.assert_refused(&client, cases);
-    let (mut world, client) = with_extended_types();
+    harness.assert_refused(&client, cases);
+    let (mut harness, client) = with_extended_types();
     let cases = [
         (create_ttl_request("/t", mode, 0), BAD_ARGUMENTS),
         (create_ttl_request("/t", mode, -1), BAD_ARGUMENTS),
@@ -175,20 +175,20 @@ fn a_time_to_live_needs_extended_types_and_has_limits() {
         ),
         (create_mode_request("/t", mode), BAD_ARGUMENTS),
     ];
-    world.assert_refused(&client, cases);
-    world.call_ok(&client, create_ttl_request("/t", mode, TTL_MS_MAX));
+    harness.assert_refused(&client, cases);
+    harness.call_ok(&client, create_ttl_request("/t", mode, TTL_MS_MAX));
     let mode = CreateMode::PersistentSequentialWithTtl;
-    let made = world.call(&client, create_ttl_request("/s", mode, 1));
+    let made = harness.call(&client, create_ttl_request("/s", mode, 1));
     assert!(matches!(made, Ok(Response::PathAndStat(path, _)) if path == "/s0000000001"));
 }
 
 #[test]
 fn creations_are_refused_in_apaches_order() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_request("/a"));
-    world.call_ok(&client, create_ephemeral_request("/e"));
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_request("/a"));
+    harness.call_ok(&client, create_ephemeral_request("/e"));
     let read_only = vec![acl_entry(Perms::READ, "world", "anyone")];
-    world.call_ok(&client, create_with_acl_request("/ro", "", read_only));
+    harness.call_ok(&client, create_with_acl_request("/ro", "", read_only));
     let flags = |flags| {
         Request::Create(Create {
             flags,
@@ -221,27 +221,27 @@ fn creations_are_refused_in_apaches_order() {
         ),
         (create_request(""), BAD_ARGUMENTS),
     ];
-    world.assert_refused(&client, cases);
-    world.call_ok(&client, create_request("/zookeeper/mine"));
+    harness.assert_refused(&client, cases);
+    harness.call_ok(&client, create_request("/zookeeper/mine"));
 }
 
 #[test]
 fn paths_are_limited_in_length_and_depth() {
-    let (mut world, client) = configured_world(|config| {
+    let (mut harness, client) = configured_harness(|config| {
         config.limits.path_bytes_max = 8;
         config.limits.path_depth_max = 2;
     });
-    world.create_all(&client, &["/a", "/a/b", "/1234567"]);
+    harness.create_all(&client, &["/a", "/a/b", "/1234567"]);
     let cases = [
         (create_request("/a/b/c"), BAD_ARGUMENTS),
         (create_request("/12345678"), BAD_ARGUMENTS),
     ];
-    world.assert_refused(&client, cases);
+    harness.assert_refused(&client, cases);
 }
 
 #[test]
 fn a_transaction_that_is_too_long_for_the_log_is_refused() {
-    let (mut world, client) = configured_world(|config| config.limits.txn_bytes_max = 200);
+    let (mut harness, client) = configured_harness(|config| config.limits.txn_bytes_max = 200);
     let data = |length| {
         let data = "x".repeat(length);
         create_with_data_request("/a", &data)
@@ -253,17 +253,17 @@ fn a_transaction_that_is_too_long_for_the_log_is_refused() {
             ErrorCode::MARSHALLING_ERROR,
         ),
     ];
-    world.assert_refused(&client, cases);
-    world.call_ok(&client, data(100));
+    harness.assert_refused(&client, cases);
+    harness.call_ok(&client, data(100));
 }
 
 #[test]
 fn a_multi_is_refused_at_the_operation_that_makes_it_too_long() {
-    let (mut world, client) =
-        configured_world(|config| config.limits.auth_acl_bytes_max = usize::MAX);
+    let (mut harness, client) =
+        configured_harness(|config| config.limits.auth_acl_bytes_max = usize::MAX);
     for user in ["a", "b"] {
         let proof = format!("{}:p", user.repeat(4_000));
-        world.call_ok(&client, add_auth_request(&proof));
+        harness.call_ok(&client, add_auth_request(&proof));
     }
     // The server replaces each `auth` entry by the client's identities. So 16 bytes become 8 KiB.
     let acl: Vec<Acl> = (1..=8)
@@ -278,57 +278,58 @@ fn a_multi_is_refused_at_the_operation_that_makes_it_too_long() {
     };
     // The last operation would fail with another error, but the server never reaches it.
     let ops = (0..100).map(create).chain([delete_op("/missing")]);
-    world.take_effects();
+    harness.take_effects();
     let request = Request::Multi(ops.collect());
-    world.assert_error(&client, request, ErrorCode::MARSHALLING_ERROR);
+    harness.assert_error(&client, request, ErrorCode::MARSHALLING_ERROR);
     let warning = format!("{} reached jute.maxbuffer.extrasize", client.session);
-    assert!(world.take_effect_lines().contains(&warning));
-    assert!(!world.has_node("/0"));
-    assert!(world.server.is_idle());
+    assert!(harness.take_effect_lines().contains(&warning));
+    assert!(!harness.has_node("/0"));
+    assert!(harness.server.is_idle());
 }
 
 #[test]
 fn the_ephemerals_of_a_session_are_limited_by_the_bytes_of_their_paths() {
-    let (mut world, client) = configured_world(|config| config.limits.ephemeral_bytes_max = 8);
-    world.call_ok(&client, create_ephemeral_request("/abc"));
-    world.send(&client, create_ephemeral_request("/ab"));
+    let (mut harness, client) = configured_harness(|config| config.limits.ephemeral_bytes_max = 8);
+    harness.call_ok(&client, create_ephemeral_request("/abc"));
+    harness.send(&client, create_ephemeral_request("/ab"));
     let request = create_ephemeral_request("/d");
-    world.assert_error(&client, request, ErrorCode::QUOTA_EXCEEDED);
-    world.call_ok(&client, create_request("/persistent"));
-    world.call_ok(&client, delete_request("/ab"));
-    world.call_ok(&client, create_ephemeral_request("/d"));
-    let other = world.connect();
-    world.call_ok(&other, create_ephemeral_request("/other"));
+    harness.assert_error(&client, request, ErrorCode::QUOTA_EXCEEDED);
+    harness.call_ok(&client, create_request("/persistent"));
+    harness.call_ok(&client, delete_request("/ab"));
+    harness.call_ok(&client, create_ephemeral_request("/d"));
+    let other = harness.connect();
+    harness.call_ok(&other, create_ephemeral_request("/other"));
 }
 
 #[test]
 fn close_session_lists_the_ephemerals_unless_the_list_is_too_long() {
-    let mut world = StandaloneWorld::with_config_change(|config| config.limits.txn_bytes_max = 100);
+    let mut harness =
+        StandaloneHarness::with_config_change(|config| config.limits.txn_bytes_max = 100);
     for (count, is_named) in [(3, true), (8, true), (9, false)] {
-        let client = world.connect();
+        let client = harness.connect();
         for number in 0..count {
             let path = format!("/{number}");
-            world.call_ok(&client, create_ephemeral_request(&path));
+            harness.call_ok(&client, create_ephemeral_request(&path));
         }
-        world.call_ok(&client, Request::CloseSession);
-        let Txn::CloseSession { paths } = &world.log.last().unwrap().txn else {
+        harness.call_ok(&client, Request::CloseSession);
+        let Txn::CloseSession { paths } = &harness.log.last().unwrap().txn else {
             panic!("the session ends last");
         };
         assert_eq!(paths.is_some(), is_named);
         // If there is no list of paths, Apache's server reads the digest as one.
-        assert_eq!(world.log.last().unwrap().digest.is_some(), is_named);
-        assert!(!world.has_node("/0"));
-        assert!(world.recover().tree.get("/2").is_none());
+        assert_eq!(harness.log.last().unwrap().digest.is_some(), is_named);
+        assert!(!harness.has_node("/0"));
+        assert!(harness.recover().tree.get("/2").is_none());
     }
 }
 
 #[test]
 fn deletions_are_refused_in_apaches_order() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.create_all(&client, &["/a", "/a/b", "/a/b/c", "/p"]);
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.create_all(&client, &["/a", "/a/b", "/a/b/c", "/p"]);
     let locked = vec![acl_entry(Perms::READ | Perms::CREATE, "world", "anyone")];
-    world.call_ok(&client, create_with_acl_request("/l", "", locked));
-    world.call_ok(&client, create_request("/l/x"));
+    harness.call_ok(&client, create_with_acl_request("/l", "", locked));
+    harness.call_ok(&client, create_request("/l/x"));
     let cases = [
         (delete_request("/"), BAD_ARGUMENTS),
         (delete_request("/zookeeper"), BAD_ARGUMENTS),
@@ -344,25 +345,25 @@ fn deletions_are_refused_in_apaches_order() {
         (delete_version_request("/a/b", 1), ErrorCode::BAD_VERSION),
         (delete_version_request("/a/b", 0), ErrorCode::NOT_EMPTY),
     ];
-    world.assert_refused(&client, cases);
-    let reply = world.call(&client, delete_version_request("/a/b/c", 0));
+    harness.assert_refused(&client, cases);
+    let reply = harness.call(&client, delete_version_request("/a/b/c", 0));
     assert_eq!(reply, Ok(Response::Empty));
-    let parent = stat(&world, "/a/b");
+    let parent = stat(&harness, "/a/b");
     assert_eq!((parent.num_children, parent.cversion), (0, 2));
-    assert_eq!(parent.pzxid, world.server.last_zxid());
+    assert_eq!(parent.pzxid, harness.server.last_zxid());
 }
 
 #[test]
 fn set_data_raises_the_version_and_checks_it() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_request("/a"));
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_request("/a"));
     let secret = vec![acl_entry(Perms::READ, "world", "anyone")];
-    world.call_ok(&client, create_with_acl_request("/ro", "", secret));
-    let returned = world.call_ok(&client, clear_data_request("/a", 0));
-    assert_eq!(returned, Response::Stat(stat(&world, "/a")));
-    assert_eq!(stat(&world, "/a").version, 1);
-    let reply = world.call(&client, get_data_request("/a", false));
-    assert_eq!(reply, Ok(Response::Data(None, stat(&world, "/a"))));
+    harness.call_ok(&client, create_with_acl_request("/ro", "", secret));
+    let returned = harness.call_ok(&client, clear_data_request("/a", 0));
+    assert_eq!(returned, Response::Stat(stat(&harness, "/a")));
+    assert_eq!(stat(&harness, "/a").version, 1);
+    let reply = harness.call(&client, get_data_request("/a", false));
+    assert_eq!(reply, Ok(Response::Data(None, stat(&harness, "/a"))));
     let cases = [
         (clear_data_request("/a", 0), ErrorCode::BAD_VERSION),
         (clear_data_request("/none", 0), ErrorCode::NO_NODE),
@@ -374,21 +375,21 @@ fn set_data_raises_the_version_and_checks_it() {
             ErrorCode::NO_AUTH,
         ),
     ];
-    world.assert_refused(&client, cases);
+    harness.assert_refused(&client, cases);
 }
 
 #[test]
 fn set_acl_raises_only_the_acl_version() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_request("/a"));
-    let before = stat(&world, "/a");
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_request("/a"));
+    let before = stat(&harness, "/a");
     let acl = |path: &str, version, acl| Request::SetAcl {
         path: path.into(),
         acl,
         version,
     };
     let all_but_admin = vec![acl_entry(Perms(15), "world", "anyone")];
-    let returned = world.call_ok(&client, acl("/a", 0, all_but_admin));
+    let returned = harness.call_ok(&client, acl("/a", 0, all_but_admin));
     let after = Stat {
         aversion: 1,
         ..before
@@ -403,10 +404,10 @@ fn set_acl_raises_only_the_acl_version() {
         ),
         (acl("/a", 0, vec![Acl::open()]), ErrorCode::NO_AUTH),
     ];
-    world.assert_refused(&client, cases);
-    world.call_ok(&client, create_request("/b"));
+    harness.assert_refused(&client, cases);
+    harness.call_ok(&client, create_request("/b"));
     let wrong = acl("/b", 3, vec![Acl::open()]);
-    world.assert_refused(&client, [(wrong, ErrorCode::BAD_VERSION)]);
+    harness.assert_refused(&client, [(wrong, ErrorCode::BAD_VERSION)]);
 }
 
 #[test]
@@ -415,21 +416,21 @@ fn a_standalone_server_refuses_a_reconfig() {
         (false, ErrorCode::RECONFIG_DISABLED),
         (true, ErrorCode::UNIMPLEMENTED),
     ] {
-        let (mut world, client) =
-            configured_world(|config| config.reconfig_enabled = reconfig_enabled);
-        world.assert_refused(&client, [(reconfig_request(None, None), code)]);
-        world.call_ok(&client, Request::Ping);
+        let (mut harness, client) =
+            configured_harness(|config| config.reconfig_enabled = reconfig_enabled);
+        harness.assert_refused(&client, [(reconfig_request(None, None), code)]);
+        harness.call_ok(&client, Request::Ping);
     }
 }
 
 #[test]
 fn a_malformed_write_takes_no_zxid() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     for op in [OpCode::CREATE, OpCode::MULTI, OpCode::SET_ACL] {
-        world.send_malformed(&client, op);
+        harness.send_malformed(&client, op);
     }
-    assert_eq!(world.log.len(), 1);
-    world.assert_effects(&[
+    assert_eq!(harness.log.len(), 1);
+    harness.assert_effects(&[
         "reply 1 x1 z1 MARSHALLINGERROR",
         "reply 1 x2 z1 MARSHALLINGERROR",
         "reply 1 x3 z1 MARSHALLINGERROR",
@@ -438,7 +439,7 @@ fn a_malformed_write_takes_no_zxid() {
 
 #[test]
 fn a_write_sees_the_pending_writes_before_it() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     let mut expected = Vec::new();
     for (request, text) in [
         (create_request("/a"), "OK"),
@@ -457,17 +458,17 @@ fn a_write_sees_the_pending_writes_before_it() {
         ),
         (set_data_request("/a", "x"), "NOAUTH"),
     ] {
-        let Xid(xid) = world.send(&client, request);
-        expected.push(format!("reply 1 x{xid} z{} {text}", world.log.len()));
+        let Xid(xid) = harness.send(&client, request);
+        expected.push(format!("reply 1 x{xid} z{} {text}", harness.log.len()));
     }
-    world.flush();
-    assert_eq!(world.take_effect_lines(), expected);
-    assert!(world.server.is_idle());
+    harness.flush();
+    assert_eq!(harness.take_effect_lines(), expected);
+    assert!(harness.server.is_idle());
 }
 
 #[test]
 fn a_multi_is_one_transaction_and_answers_each_operation() {
-    let (mut world, client) = with_extended_types();
+    let (mut harness, client) = with_extended_types();
     let create2 = |op, path, mode| MultiOp::Create(create_with_op_code(op, path, mode));
     let ops = vec![
         create_op("/m"),
@@ -483,10 +484,10 @@ fn a_multi_is_one_transaction_and_answers_each_operation() {
         check_op("/m", 1),
         delete_op("/m/two"),
     ];
-    let Ok(Response::Multi(results)) = world.call(&client, Request::Multi(ops)) else {
+    let Ok(Response::Multi(results)) = harness.call(&client, Request::Multi(ops)) else {
         panic!("a multi has a result for each operation");
     };
-    let zxid = world.server.last_zxid();
+    let zxid = harness.server.last_zxid();
     assert_eq!(zxid, Zxid(2));
     let kinds: Vec<String> = results
         .iter()
@@ -516,24 +517,24 @@ fn a_multi_is_one_transaction_and_answers_each_operation() {
 
 #[test]
 fn an_empty_multi_succeeds_and_takes_a_zxid() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    let reply = world.call(&client, Request::Multi(vec![]));
+    let (mut harness, client) = StandaloneHarness::with_client();
+    let reply = harness.call(&client, Request::Multi(vec![]));
     assert_eq!(reply, Ok(Response::Multi(vec![])));
-    assert_eq!(world.server.last_zxid(), Zxid(2));
+    assert_eq!(harness.server.last_zxid(), Zxid(2));
 }
 
 #[test]
 fn a_failed_multi_changes_nothing_and_reports_the_failed_operation() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_request("/a"));
-    let digest = world.server.tree().digest();
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_request("/a"));
+    let digest = harness.server.tree().digest();
     let ops = vec![
         create_op("/a/b"),
         set_data_op("/a", 0),
         delete_op("/none"),
         create_op("/c"),
     ];
-    let results = world.call(&client, Request::Multi(ops));
+    let results = harness.call(&client, Request::Multi(ops));
     let codes = [
         ErrorCode::OK,
         ErrorCode::OK,
@@ -542,7 +543,7 @@ fn a_failed_multi_changes_nothing_and_reports_the_failed_operation() {
     ];
     let expected = Ok(Response::Multi(codes.map(MultiResult::Error).into()));
     assert_eq!(results, expected);
-    let record = world.log.last().unwrap();
+    let record = harness.log.last().unwrap();
     assert_eq!(record.header.op, OpCode::MULTI);
     let Txn::Multi(parts) = &record.txn else {
         panic!("{record:?}");
@@ -555,16 +556,16 @@ fn a_failed_multi_changes_nothing_and_reports_the_failed_operation() {
         OpCode::ERROR,
     ];
     assert_eq!(ops, expected);
-    assert_eq!(world.server.tree().digest(), digest);
+    assert_eq!(harness.server.tree().digest(), digest);
     assert_eq!(record.digest.unwrap().tree_digest, digest);
 }
 
 #[test]
 fn later_requests_do_not_see_the_changes_of_a_failed_multi() {
-    let (mut world, client) = StandaloneWorld::with_client();
-    world.call_ok(&client, create_request("/q"));
-    world.send(&client, create_sequential_request("/q/n"));
-    world.send(&client, set_data_request("/q", "kept"));
+    let (mut harness, client) = StandaloneHarness::with_client();
+    harness.call_ok(&client, create_request("/q"));
+    harness.send(&client, create_sequential_request("/q/n"));
+    harness.send(&client, set_data_request("/q", "kept"));
     let sequential = || create_mode_op("/q/n", CreateMode::PersistentSequential);
     let ops = vec![
         sequential(),
@@ -573,20 +574,20 @@ fn later_requests_do_not_see_the_changes_of_a_failed_multi() {
         delete_op("/q/n0000000000"),
         delete_op("/none"),
     ];
-    world.send(&client, Request::Multi(ops));
+    harness.send(&client, Request::Multi(ops));
     let set = clear_data_request("/q", 1);
-    world.call_ok(&client, set);
-    let next = world.call(&client, create_sequential_request("/q/n"));
+    harness.call_ok(&client, set);
+    let next = harness.call(&client, create_sequential_request("/q/n"));
     assert_eq!(next, Ok(Response::Path("/q/n0000000001".into())));
-    world.call_ok(&client, exists_request("/q/n0000000000", false));
-    assert!(world.server.is_idle());
+    harness.call_ok(&client, exists_request("/q/n0000000000", false));
+    assert!(harness.server.is_idle());
 }
 
 #[test]
 fn each_operation_of_a_multi_can_fail_with_its_own_error() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     let secret = vec![acl_entry(Perms::WRITE, "world", "anyone")];
-    world.call_ok(&client, create_with_acl_request("/w", "", secret));
+    harness.call_ok(&client, create_with_acl_request("/w", "", secret));
     let with_ttl = create_with_op_code(OpCode::CREATE_TTL, "/t", CreateMode::PersistentWithTtl);
     for (op, code) in [
         (check_op("/none", -1), ErrorCode::NO_NODE),
@@ -598,7 +599,7 @@ fn each_operation_of_a_multi_can_fail_with_its_own_error() {
         (set_data_op("/w", 9), ErrorCode::BAD_VERSION),
         (MultiOp::Create(with_ttl), ErrorCode::UNIMPLEMENTED),
     ] {
-        let reply = world.call(&client, Request::Multi(vec![op]));
+        let reply = harness.call(&client, Request::Multi(vec![op]));
         assert_eq!(reply, Ok(Response::Multi(vec![MultiResult::Error(code)])));
     }
 }
@@ -606,23 +607,23 @@ fn each_operation_of_a_multi_can_fail_with_its_own_error() {
 #[test]
 fn transactions_contain_a_digest_only_if_configured() {
     for digest in [true, false] {
-        let (mut world, client) = configured_world(|config| config.digest = digest);
-        world.call_ok(&client, create_request("/a"));
-        world.call_ok(&client, set_data_request("/a", "x"));
-        assert!(world.log.iter().all(|txn| txn.digest.is_some() == digest));
-        let recovered = world.recover();
+        let (mut harness, client) = configured_harness(|config| config.digest = digest);
+        harness.call_ok(&client, create_request("/a"));
+        harness.call_ok(&client, set_data_request("/a", "x"));
+        assert!(harness.log.iter().all(|txn| txn.digest.is_some() == digest));
+        let recovered = harness.recover();
         assert_eq!(recovered.digest_mismatches, 0);
-        assert_eq!(recovered.tree.digest(), world.server.tree().digest());
+        assert_eq!(recovered.tree.digest(), harness.server.tree().digest());
     }
 }
 
 #[test]
 fn the_digest_is_kept_every_128_transactions() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     for _ in 0..300 {
-        world.call_ok(&client, create_sequential_request("/n"));
+        harness.call_ok(&client, create_sequential_request("/n"));
     }
-    let digests = world.server.digest_history();
+    let digests = harness.server.digest_history();
     let kept: Vec<i64> = digests.map(|digest| digest.zxid.0).collect();
     assert_eq!(kept, [128, 256]);
 }
@@ -631,10 +632,10 @@ fn the_digest_is_kept_every_128_transactions() {
 fn the_counter_of_sequential_names_stops_at_its_maximum() {
     let config = CoreConfig::default();
     let mut log = {
-        let mut world = StandaloneWorld::with_config(config.clone());
-        let client = world.connect();
-        world.create_all(&client, &["/q", "/q/first"]);
-        world.log
+        let mut harness = StandaloneHarness::with_config(config.clone());
+        let client = harness.connect();
+        harness.create_all(&client, &["/q", "/q/first"]);
+        harness.log
     };
     // A log of another server may contain any value of the counter.
     let last = log.last_mut().unwrap();
@@ -643,28 +644,30 @@ fn the_counter_of_sequential_names_stops_at_its_maximum() {
     };
     made.parent_cversion = i32::MAX;
     last.digest = None;
-    let mut world =
-        StandaloneWorld::from_recovered(config.clone(), super::standalone::recover(&config, &log));
-    let client = world.connect();
+    let mut harness = StandaloneHarness::from_recovered(
+        config.clone(),
+        super::standalone::recover(&config, &log),
+    );
+    let client = harness.connect();
     let mode = CreateMode::PersistentSequential;
-    let reply = world.call(&client, create_mode_request("/q/n", mode));
+    let reply = harness.call(&client, create_mode_request("/q/n", mode));
     assert_eq!(reply, Ok(Response::Path("/q/n2147483647".into())));
     let request = create_mode_request("/q/n", mode);
-    world.assert_error(&client, request, ErrorCode::NODE_EXISTS);
+    harness.assert_error(&client, request, ErrorCode::NODE_EXISTS);
 }
 
 #[test]
 fn large_data_is_kept_whole() {
-    let (mut world, client) = StandaloneWorld::with_client();
+    let (mut harness, client) = StandaloneHarness::with_client();
     let data = Bytes::from(vec![7; 1 << 20]);
-    world.call_ok(&client, create_request("/a"));
+    harness.call_ok(&client, create_request("/a"));
     let set = Request::SetData {
         path: "/a".into(),
         data: Some(data.clone()),
         version: -1,
     };
-    world.call_ok(&client, set);
-    let Ok(Response::Data(Some(read), _)) = world.call(&client, get_data_request("/a", false))
+    harness.call_ok(&client, set);
+    let Ok(Response::Data(Some(read), _)) = harness.call(&client, get_data_request("/a", false))
     else {
         panic!("the data is there");
     };

@@ -1,4 +1,4 @@
-//! Carries the reports of an application to the world, and the world's request to finish.
+//! Carries the reports of an application to the simulation, and the simulation's request to finish.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -156,7 +156,7 @@ impl fmt::Display for AppReport {
     }
 }
 
-/// Reports of the application's tasks, shared with the world.
+/// Reports of the application's tasks, shared with the simulation.
 #[derive(Debug, Clone, Default)]
 pub(super) struct AppJournal(Arc<Mutex<JournalState>>);
 

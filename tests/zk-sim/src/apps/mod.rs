@@ -1,12 +1,12 @@
 //! Applications: processes that use the production recipes on the production client.
 //!
-//! Each application has its own runtime, whose clock the world sets, and sockets that lead into the
-//! simulated network. So an application can crash, be suspended while time passes, or lose its
-//! connections, as the servers can. It reports what it does, and `check::recipes` checks the
+//! Each application has its own runtime, whose clock the simulation sets, and sockets that lead
+//! into the simulated network. So an application can crash, be suspended while time passes, or lose
+//! its connections, as the servers can. It reports what it does, and `check::recipes` checks the
 //! reports.
 
+mod injected;
 mod journal;
-mod planted;
 mod runtime;
 mod sockets;
 mod task;
@@ -31,7 +31,7 @@ use zk_recipes::simulation::{with_random_seed, with_time_of_day};
 
 /// The times of day of two applications differ by less than this.
 pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_millis(200);
-/// The time of day at which a world begins: 2030-01-01.
+/// The time of day at which a simulation begins: 2030-01-01.
 const START_SINCE_UNIX_EPOCH: Duration = Duration::from_secs(1_893_456_000);
 
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl SimApp {
     pub(crate) fn start(&mut self, ctx: &mut SimContext) {
         self.incarnation += 1;
         ctx.net.machine_mut(self.machine).incarnation = self.incarnation;
-        ctx.trace_world(|| format!("app {} starts", self.index));
+        ctx.trace_simulation(|| format!("app {} starts", self.index));
         let runtime = VirtualRuntime::new();
         let (sockets, journal) = (AppSockets::default(), AppJournal::default());
         let settings = AppSettings::draw(ctx, self.index, sockets.clone(), journal.clone());
@@ -86,7 +86,7 @@ impl SimApp {
 
     /// Kills the process. Its connections close, and some of the bytes on their way are lost.
     pub(crate) fn crash(&mut self, ctx: &mut SimContext) {
-        ctx.trace_world(|| format!("app {} crashes", self.index));
+        ctx.trace_simulation(|| format!("app {} crashes", self.index));
         self.incarnation += 1;
         ctx.net.machine_mut(self.machine).incarnation = self.incarnation;
         // The sockets end with the process, so no server receives the closeSession that the client
@@ -105,7 +105,7 @@ impl SimApp {
     /// Suspends the process, or lets it continue.
     pub(crate) fn set_suspended(&mut self, ctx: &mut SimContext, is_stopped: bool) {
         if self.is_suspended != is_stopped {
-            ctx.trace_world(|| {
+            ctx.trace_simulation(|| {
                 let what = if is_stopped {
                     "is suspended"
                 } else {
@@ -119,7 +119,7 @@ impl SimApp {
         }
     }
 
-    /// Lets the application run without faults until the end of the world.
+    /// Lets the application run without faults until the end of the simulation.
     pub(crate) fn end_faults(&mut self, ctx: &mut SimContext) {
         self.set_suspended(ctx, false);
         if self.process.is_none() {
@@ -231,7 +231,7 @@ impl SimApp {
         });
         running.flush_sockets(ctx, self.index, self.machine);
         for report in running.journal.take_reports() {
-            ctx.trace_world(|| format!("app {} {report}", self.index));
+            ctx.trace_simulation(|| format!("app {} {report}", self.index));
             ctx.checker.on_report(ctx.now, self.index, report);
         }
     }
@@ -248,7 +248,7 @@ impl AppProcess {
                     machine_of(socket.server.ip()),
                     ConnPurpose::App { app },
                 );
-                (conn, TrafficDecoder::new(app, ctx.plan.planted_bug))
+                (conn, TrafficDecoder::new(app, ctx.plan.injected_bug))
             });
             let output = socket.output.split().freeze();
             let (output, requests) = wire.on_sent(output);

@@ -1,6 +1,6 @@
 //! A Tokio runtime in virtual time.
 //!
-//! The world sets the clock and lets the tasks run until all of them wait. The runtime never
+//! The simulation sets the clock and lets the tasks run until all of them wait. The runtime never
 //! advances its clock by itself, so no timer fires too early.
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -87,9 +87,9 @@ mod tests {
 
     use super::*;
 
-    /// A clock ahead of the world's would let sessions expire on connections that work.
+    /// A clock ahead of the simulation's would let sessions expire on connections that work.
     #[test]
-    fn timers_fire_only_when_the_world_advances_the_clock() {
+    fn timers_fire_only_when_the_simulation_advances_the_clock() {
         let runtime = VirtualRuntime::new();
         let (sender, woken) = mpsc::channel();
         runtime.spawn(async move {

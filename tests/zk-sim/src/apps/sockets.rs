@@ -1,4 +1,4 @@
-//! The sockets of an application. The client reads and writes them, and the world carries the
+//! The sockets of an application. The client reads and writes them, and the simulation carries the
 //! bytes.
 
 use std::collections::BTreeMap;

@@ -16,7 +16,7 @@ use crate::random::Random;
 use crate::schedule::ClientIndex;
 
 /// The longest time between two uses of a recipe. It must be shorter than the time that an
-/// application gets to finish its work at the end of a world.
+/// application gets to finish its work at the end of a simulation.
 const THINK_TIME_MAX: Duration = Duration::from_secs(10);
 /// The shortest mean time between two uses in all workloads but the basic one. With a shorter time,
 /// items and proposals pile up on slow networks.
@@ -35,7 +35,7 @@ pub(super) struct AppSettings {
     disconnect_timeout: Option<Duration>,
     think_time: Duration,
     workloads: Vec<RecipeWorkload>,
-    world_seed: u64,
+    simulation_seed: u64,
 }
 
 impl AppSettings {
@@ -59,7 +59,7 @@ impl AppSettings {
             disconnect_timeout: ctx.plan.disconnect_timeout(app, session_timeout),
             think_time: ctx.plan.apps.think_time,
             workloads: ctx.plan.apps.workloads.clone(),
-            world_seed: ctx.plan.seed,
+            simulation_seed: ctx.plan.seed,
         }
     }
 }
@@ -94,7 +94,7 @@ pub(super) async fn run_app(mut settings: AppSettings) {
             zk: Handle::clone(&zk),
             journal: journal.clone(),
             random: Random::new(settings.random.next()),
-            common_random: Random::new(settings.world_seed ^ (workload as u64) << 48),
+            common_random: Random::new(settings.simulation_seed ^ (workload as u64) << 48),
             think_time: match workload {
                 RecipeWorkload::Basic => settings.think_time,
                 _ => settings.think_time.max(LONG_THINK_TIME_MIN),
@@ -119,7 +119,7 @@ pub(super) struct AppTask {
 }
 
 impl AppTask {
-    /// Starts a task that must end after the world has requested the application to finish.
+    /// Starts a task that must end after the simulation has requested the application to finish.
     pub(super) fn spawn<F>(&mut self, run: impl FnOnce(Self) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -128,7 +128,7 @@ impl AppTask {
         self.spawn_background(|task| run(task).map(|()| drop(work)));
     }
 
-    /// Starts a task that may run until the end of the world.
+    /// Starts a task that may run until the end of the simulation.
     pub(super) fn spawn_background<F>(&mut self, run: impl FnOnce(Self) -> F)
     where
         F: Future<Output = ()> + Send + 'static,

@@ -1,4 +1,4 @@
-//! Decodes the traffic of an application: the checks need its writes, and planted bugs change it.
+//! Decodes the traffic of an application: the checks need its writes, and injected bugs change it.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use zk_proto::{
     WatcherEvent, Xid, split_frame, write_frame,
 };
 
-use super::planted;
-use crate::planted::PlantedBug;
+use super::injected;
+use crate::injected::InjectedBug;
 use crate::schedule::ClientIndex;
 
 /// The longest frame.
@@ -28,13 +28,13 @@ pub(super) struct TrafficDecoder {
     is_probe: bool,
     sent: BytesMut,
     received: BytesMut,
-    /// A planted bug of the recipes, and the requests whose replies it may change.
-    planted_bug: Option<PlantedBug>,
+    /// An injected bug of the recipes, and the requests whose replies it may change.
+    injected_bug: Option<InjectedBug>,
     pending_requests: BTreeMap<Xid, Request>,
 }
 
 impl TrafficDecoder {
-    pub(super) fn new(app: ClientIndex, planted: Option<PlantedBug>) -> Self {
+    pub(super) fn new(app: ClientIndex, injected: Option<InjectedBug>) -> Self {
         Self {
             app,
             session: None,
@@ -42,7 +42,7 @@ impl TrafficDecoder {
             is_probe: false,
             sent: BytesMut::new(),
             received: BytesMut::new(),
-            planted_bug: planted.filter(|planted| planted.is_in_recipes()),
+            injected_bug: injected.filter(|injected| injected.is_in_recipes()),
             pending_requests: BTreeMap::new(),
         }
     }
@@ -66,9 +66,9 @@ impl TrafficDecoder {
             let header = RequestHeader::decode(&mut reader).expect("a well-formed request");
             let request = Request::decode(header.op, &mut reader, MULTI_OPS_MAX);
             let mut request = request.expect("a well-formed request");
-            if let Some(planted) = self.planted_bug {
+            if let Some(injected) = self.injected_bug {
                 self.pending_requests.insert(header.xid, request.clone());
-                planted::distort_request(planted, &mut request);
+                injected::distort_request(injected, &mut request);
                 write_frame(&mut distorted, |out| {
                     header.encode(out);
                     request.encode(out);
@@ -76,7 +76,7 @@ impl TrafficDecoder {
             }
             requests.push((header.xid, request));
         }
-        match self.planted_bug {
+        match self.injected_bug {
             None => (bytes, requests),
             Some(_) => (distorted.freeze(), requests),
         }
@@ -84,7 +84,7 @@ impl TrafficDecoder {
 
     /// Takes bytes from the server. Returns the bytes to pass to the client.
     pub(super) fn on_received(&mut self, bytes: Bytes) -> Bytes {
-        if self.is_probe || (self.session.is_some() && self.planted_bug.is_none()) {
+        if self.is_probe || (self.session.is_some() && self.injected_bug.is_none()) {
             return bytes;
         }
         self.received.extend_from_slice(&bytes);
@@ -94,22 +94,22 @@ impl TrafficDecoder {
                 let response = ConnectResponse::decode(&mut Reader::new(&frame));
                 self.session = Some(response.expect("a well-formed handshake").session_id);
                 write_frame(&mut distorted, |out| out.extend_from_slice(&frame));
-            } else if let Some(planted) = self.planted_bug {
-                self.distort_reply(planted, &frame, &mut distorted);
+            } else if let Some(injected) = self.injected_bug {
+                self.distort_reply(injected, &frame, &mut distorted);
             }
         }
-        match self.planted_bug {
+        match self.injected_bug {
             None => bytes,
             Some(_) => distorted.freeze(),
         }
     }
 
-    fn distort_reply(&mut self, planted: PlantedBug, frame: &Bytes, out: &mut BytesMut) {
+    fn distort_reply(&mut self, injected: InjectedBug, frame: &Bytes, out: &mut BytesMut) {
         let mut reader = Reader::new(frame);
         let header = ReplyHeader::decode(&mut reader).expect("a well-formed reply");
         if header.xid == Xid::NOTIFICATION {
             let event = WatcherEvent::decode(&mut reader).expect("a well-formed event");
-            if !planted::drops_event(planted, &event) {
+            if !injected::drops_event(injected, &event) {
                 write_frame(out, |out| out.extend_from_slice(frame));
             }
             return;
@@ -122,7 +122,7 @@ impl TrafficDecoder {
             Some(request) => {
                 let response = Response::decode(request.op(), &mut reader);
                 let mut response = response.expect("a well-formed reply");
-                planted::distort_reply(planted, self.app, &request, &mut response);
+                injected::distort_reply(injected, self.app, &request, &mut response);
                 header.encode(out);
                 response.encode(out);
             }

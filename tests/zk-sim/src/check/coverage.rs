@@ -1,11 +1,11 @@
-//! States that worlds reach sometimes. A check finds nothing if its situation never occurs.
-//! Therefore the simulator counts how often worlds reach each state.
+//! States that simulations reach sometimes. A check finds nothing if its situation never occurs.
+//! Therefore the simulator counts how often simulations reach each state.
 
 use std::fmt;
 
 use clap::ValueEnum;
 
-/// A state that worlds reach sometimes.
+/// A state that simulations reach sometimes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 #[expect(missing_docs, reason = "each name describes its state")]
 pub enum CoveragePoint {
@@ -143,7 +143,7 @@ pub enum CoveragePoint {
 }
 
 impl CoveragePoint {
-    /// Whether only worlds with applications can reach this state.
+    /// Whether only simulations with applications can reach this state.
     fn needs_recipes(self) -> bool {
         self as usize >= Self::RecipeHeld as usize
     }
@@ -153,14 +153,14 @@ impl CoveragePoint {
 const RECIPE_POINT_COUNT: usize =
     CoveragePoint::RecipeChangeAborted as usize - CoveragePoint::RecipeHeld as usize + 1;
 
-/// How often each state was reached, and in how many worlds.
+/// How often each state was reached, and in how many simulations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Coverage(Vec<HitCount>);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct HitCount {
     times: u64,
-    worlds: u64,
+    simulations: u64,
 }
 
 impl Default for Coverage {
@@ -173,19 +173,21 @@ impl Default for Coverage {
 }
 
 impl Coverage {
-    /// Counts that the world has reached this state once more.
+    /// Counts that the simulation has reached this state once more.
     pub(crate) fn record_hit(&mut self, state: CoveragePoint) {
         let reached = self.0.get_mut(state as usize);
         let reached = reached.expect("there is one for each state");
         reached.times += 1;
-        reached.worlds = 1;
+        reached.simulations = 1;
     }
 
-    /// The states that no world has reached: those about recipes if `of_recipes`, otherwise all
-    /// others.
+    /// The states that no simulation has reached: those about recipes if `of_recipes`, otherwise
+    /// all others.
     #[must_use]
     pub fn unreached_points(&self, of_recipes: bool) -> Vec<CoveragePoint> {
-        let states = self.hit_counts().filter(|(_, reached)| reached.worlds == 0);
+        let states = self
+            .hit_counts()
+            .filter(|(_, reached)| reached.simulations == 0);
         let states = states.map(|(state, _)| state);
         states
             .filter(|state| state.needs_recipes() == of_recipes)
@@ -197,11 +199,11 @@ impl Coverage {
         all.copied().zip(self.0.iter().copied())
     }
 
-    /// Adds the counts of other worlds.
+    /// Adds the counts of other simulations.
     pub fn add(&mut self, other: &Self) {
         for (sum, reached) in self.0.iter_mut().zip(&other.0) {
             sum.times += reached.times;
-            sum.worlds += reached.worlds;
+            sum.simulations += reached.simulations;
         }
     }
 }
@@ -210,13 +212,13 @@ impl fmt::Display for Coverage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{:>12} {:>8}  state", "times", "seeds")?;
         let of_recipes = self.unreached_points(true).len() < RECIPE_POINT_COUNT;
-        for (state, HitCount { times, worlds }) in self.hit_counts() {
-            // Either all worlds have applications or none has. The states of the other kind are
-            // left out.
+        for (state, HitCount { times, simulations }) in self.hit_counts() {
+            // Either all simulations have applications or none has. The states of the other kind
+            // are left out.
             if times == 0 && state.needs_recipes() != of_recipes {
                 continue;
             }
-            writeln!(f, "{times:>12} {worlds:>8}  {state:?}")?;
+            writeln!(f, "{times:>12} {simulations:>8}  {state:?}")?;
         }
         Ok(())
     }
@@ -227,7 +229,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_state_counts_as_reached_once_any_world_reaches_it() {
+    fn a_state_counts_as_reached_once_any_simulation_reaches_it() {
         let [mut all, mut one] = [Coverage::default(), Coverage::default()];
         for &state in CoveragePoint::value_variants() {
             let never_reached = all.unreached_points(state.needs_recipes());

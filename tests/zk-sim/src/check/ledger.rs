@@ -282,9 +282,9 @@ fn may_be_too_long(request: &Request, bytes_max: Option<usize>) -> bool {
 /// The error with which a write was refused; `None` if it was not.
 ///
 /// A request of an observer's client may reach the follower too late. The follower then turns it
-/// into a transaction that is refused with BADARGUMENTS. In these worlds only a reconfig can earn
-/// that error, so for any other request the session has moved. No client may receive BADARGUMENTS
-/// for it.
+/// into a transaction that is refused with BADARGUMENTS. In these simulations only a reconfig can
+/// earn that error, so for any other request the session has moved. No client may receive
+/// BADARGUMENTS for it.
 fn rejection_code(txn: &Txn, request: &Request, members: &MembershipHistory) -> Option<ErrorCode> {
     match *txn {
         Txn::Error(ErrorCode::BAD_ARGUMENTS) if !members.must_reject(request) => {

@@ -1,4 +1,4 @@
-//! The rules that must hold. They are checked while the world runs.
+//! The rules that must hold. They are checked while the simulation runs.
 //!
 //! | check | what must hold | where |
 //! |---|---|---|
@@ -10,7 +10,7 @@
 //! | C6 | a sync or a resume shows every write acknowledged before it | `replies`, `servers` |
 //! | C7 | each watch event comes once, before any reply that shows the change | [`watches`] |
 //! | C8 | sessions end at their timeout, ephemerals with their session | [`ledger`], `servers` |
-//! | C9 | after all faults have ended, all servers and clients work again | [`crate::world`] |
+//! | C9 | after all faults have ended, all servers and clients work again | [`crate::simulation`] |
 //! | C10 | a failed leader is replaced in time, and no other one | [`crate::failovers`] |
 //! | C11 | a short stall costs no client and no tree; holders stop in time | [`crate::stalls`] |
 //! | C12 | clients see only what a quorum has on disk; it is never lost | `servers`, [`ledger`] |
@@ -38,7 +38,7 @@ use zk_proto::{Request, SessionId, Xid, Zxid};
 use zk_server_core::{DisconnectCause, LocalSessions};
 
 use crate::net::ConnNumber;
-use crate::plan::WorldPlan;
+use crate::plan::SimulationPlan;
 use crate::schedule::{ServerIndex, SimTime};
 pub use coverage::{Coverage, CoveragePoint};
 use ledger::{LedgerEntry, ReplyResult};
@@ -53,7 +53,7 @@ pub struct Violation {
     pub check: &'static str,
     /// A description of the violation.
     pub description: String,
-    /// The virtual time of the violation, in seconds since the world began.
+    /// The virtual time of the violation, in seconds since the simulation began.
     pub time: String,
 }
 
@@ -137,7 +137,7 @@ pub(crate) struct InvariantChecker {
 }
 
 impl InvariantChecker {
-    pub(crate) fn new(plan: &WorldPlan) -> Self {
+    pub(crate) fn new(plan: &SimulationPlan) -> Self {
         Self {
             violation: None,
             model: TreeModel::new(),
@@ -174,7 +174,7 @@ impl InvariantChecker {
         }
     }
 
-    /// Counts that the world has reached this state once more.
+    /// Counts that the simulation has reached this state once more.
     pub(crate) fn record_coverage(&mut self, state: CoveragePoint) {
         self.coverage.record_hit(state);
     }

@@ -89,7 +89,7 @@ impl InvariantChecker {
 
     fn observed_server(&mut self, no: ServerIndex) -> &mut ObservedServer {
         let observed = self.observed_servers.get_mut(usize::from(no));
-        observed.expect("a server of the world")
+        observed.expect("a server of the simulation")
     }
 
     /// Notes the history that a server has read from its disk. A server that lost transactions may
@@ -159,7 +159,7 @@ impl InvariantChecker {
 
     fn flushed_zxid_mut(&mut self, no: ServerIndex) -> &mut Zxid {
         let on_disk = self.flushed_zxids.get_mut(usize::from(no));
-        on_disk.expect("a server of the world")
+        on_disk.expect("a server of the simulation")
     }
 
     /// Whether a quorum of the current membership has a transaction on disk.

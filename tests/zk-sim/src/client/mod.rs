@@ -216,7 +216,9 @@ impl SimClient {
                 self.reconnect_after(ctx, Duration::ZERO)
             }
             ClientState::Connected { .. } if self.has_timed_out(ctx.now) => {
-                ctx.trace_world(|| format!("client {} leaves a silent connection", self.index));
+                ctx.trace_simulation(|| {
+                    format!("client {} leaves a silent connection", self.index)
+                });
                 self.reconnect_after(ctx, Duration::ZERO);
             }
             ClientState::Connected { .. } => {
@@ -455,7 +457,7 @@ impl SimClient {
         let id = response.session_id;
         let is_read_only = response.read_only == Some(true);
         ctx.checker.on_session_granted(ctx.now, id, is_read_only);
-        ctx.trace_world(|| format!("client {} has session {id}", self.index));
+        ctx.trace_simulation(|| format!("client {} has session {id}", self.index));
         self.session = Some(GrantedSession {
             id,
             password: response.password,
@@ -489,7 +491,7 @@ impl SimClient {
         let Some(session) = self.session.take() else {
             return self.fail_check(ctx, "C8", "a new session was refused");
         };
-        ctx.trace_world(|| format!("client {} lost session {}", self.index, session.id));
+        ctx.trace_simulation(|| format!("client {} lost session {}", self.index, session.id));
         if !self.may_have_lost_session && self.can_survive_reconnect(ctx) {
             ctx.checker
                 .on_session_rejected(ctx.now, session.id, self.last_received);
@@ -561,7 +563,7 @@ impl SimClient {
         zxid: Zxid,
         result: Result<Response, ErrorCode>,
     ) {
-        ctx.trace_world(|| {
+        ctx.trace_simulation(|| {
             let shown = TruncatedDebug(&result, 60);
             format!("client {} got {:?} {zxid} {shown}", self.index, sent.xid)
         });
@@ -671,7 +673,7 @@ impl SimClient {
                 ClientAction::SwitchServer => self.reconnect_after(ctx, Duration::ZERO),
                 ClientAction::CloseSession => self.close_session(ctx),
                 ClientAction::LetSessionExpire => {
-                    ctx.trace_world(|| format!("client {} vanishes", self.index));
+                    ctx.trace_simulation(|| format!("client {} vanishes", self.index));
                     let wait = self.timeout * 2;
                     self.may_have_lost_session = true;
                     self.reconnect_after(ctx, wait);
@@ -710,7 +712,7 @@ impl SimClient {
                 Xid(self.xid)
             }
         };
-        ctx.trace_world(|| {
+        ctx.trace_simulation(|| {
             let shown = TruncatedDebug(&request, 100);
             format!("client {} sends {xid:?} {shown}", self.index)
         });

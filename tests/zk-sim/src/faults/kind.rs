@@ -80,7 +80,7 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// Whether it concerns applications, which only some worlds have.
+    /// Whether it concerns applications, which only some simulations have.
     pub(crate) fn needs_apps(self) -> bool {
         matches!(self, Self::AppCrashes | Self::AppStops | Self::AppApart)
     }

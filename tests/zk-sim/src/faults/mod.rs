@@ -13,7 +13,7 @@ use crate::context::SimContext;
 use crate::net::{ConnPurpose, MachineIndex, PerSide, RouteState};
 use crate::schedule::{Incarnation, ServerIndex, SimEvent};
 use crate::server::CrashKind;
-use crate::world::World;
+use crate::simulation::Simulation;
 pub use kind::{FaultKind, FaultKinds};
 pub(crate) use rot::REPAIR_FAULT_TIME;
 
@@ -48,7 +48,7 @@ pub(crate) struct ActiveFaults {
     pending_ends: Vec<Option<FaultEnd>>,
 }
 
-impl World {
+impl Simulation {
     /// Begins the next fault.
     pub(crate) fn begin_fault(&mut self) {
         let gap = self
@@ -69,7 +69,7 @@ impl World {
         let Some(server) = self.draw_target(kind) else {
             return;
         };
-        self.ctx.trace_world(|| format!("fault: {kind:?}"));
+        self.ctx.trace_simulation(|| format!("fault: {kind:?}"));
         self.faults.injected_count += 1;
         let duration = self.draw_fault_duration();
         self.inject_fault(kind, server, duration);
@@ -569,7 +569,7 @@ impl World {
         index: usize,
     ) -> (&mut crate::server::SimServer, &mut SimContext) {
         let server = self.servers.get_mut(index);
-        (server.expect("a server of the world"), &mut self.ctx)
+        (server.expect("a server of the simulation"), &mut self.ctx)
     }
 }
 

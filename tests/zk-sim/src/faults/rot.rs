@@ -7,13 +7,13 @@ use zk_storage::memory::FaultRates;
 
 use super::FaultEnd;
 use crate::schedule::SimEvent;
-use crate::world::World;
+use crate::simulation::Simulation;
 
 /// How long the power keeps failing after the start of a server that must repair itself.
 pub(crate) const REPAIR_FAULT_TIME: Duration = Duration::from_secs(3);
 
-impl World {
-    /// Draws a server whose data the ensemble can lose. Only worlds with mistakes combine this
+impl Simulation {
+    /// Draws a server whose data the ensemble can lose. Only simulations with mistakes combine this
     /// with reconfigs.
     pub(super) fn draw_rot_target(&mut self) -> Option<usize> {
         let index = self.draw_server();

@@ -7,9 +7,9 @@ use zk_storage::memory::MemoryFileSystem;
 use super::StageResult;
 use crate::check::canaries::CanaryZnode;
 use crate::check::{CoveragePoint, InvariantChecker};
-use crate::world::World;
+use crate::simulation::Simulation;
 
-impl World {
+impl Simulation {
     /// Begins again with empty disks and one server. Some of the others start while it still runs
     /// standalone, and the rest after it has become a member.
     pub(super) fn grow_from_one_server(&mut self) -> StageResult {

@@ -16,9 +16,9 @@ use crate::file_corruption::{DATA_DIR, VERSION_DIR};
 use crate::random::Random;
 use crate::schedule::ServerIndex;
 use crate::server::{CrashKind, SimServer};
-use crate::world::World;
+use crate::simulation::Simulation;
 
-impl World {
+impl Simulation {
     /// One minority misses the last writes, and another one loses its data. Together they may be
     /// most of the servers, and they start first.
     pub(super) fn take_data_of_minority(&mut self) -> StageResult {

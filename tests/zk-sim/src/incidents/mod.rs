@@ -1,5 +1,5 @@
-//! Incidents: losses of data and operations that need a certain order of events. Half of the worlds
-//! end with one, after they have recovered from their random faults.
+//! Incidents: losses of data and operations that need a certain order of events. Half of the
+//! simulations end with one, after they have recovered from their random faults.
 //!
 //! While a quorum has its data, all checks apply, and the ensemble must recover by itself.
 //! Otherwise every acknowledged write must be served, or be on a disk while a server has stopped
@@ -10,13 +10,13 @@ mod lost_data;
 mod restore;
 mod stages;
 
-use crate::planted::PlantedBug;
+use crate::injected::InjectedBug;
 use crate::random::Random;
 use crate::server::SimServer;
-use crate::world::World;
+use crate::simulation::Simulation;
 pub(crate) use stages::StageResult;
 
-/// With this value, the worlds in `seeds.txt` that need a member with other data have one.
+/// With this value, the simulations in `seeds.txt` that need a member with other data have one.
 const INCIDENT_SEED_SALT: u64 = 0x1c1d_01cd;
 
 #[derive(Debug, Clone, Copy)]
@@ -30,13 +30,14 @@ enum Incident {
     Restore,
 }
 
-impl World {
-    /// Runs the incident of this world, if it has one.
+impl Simulation {
+    /// Runs the incident of this simulation, if it has one.
     pub(crate) fn run_incident(&mut self) -> StageResult {
         let Some(incident) = self.draw_incident() else {
             return Ok(());
         };
-        self.ctx.trace_world(|| format!("incident: {incident:?}"));
+        self.ctx
+            .trace_simulation(|| format!("incident: {incident:?}"));
         self.ctx.checker.fault_free_since = None;
         self.run_until_settled()?;
         match incident {
@@ -68,9 +69,9 @@ impl World {
             possible.extend([Incident::Growth, Incident::MajorityLosesDisks]);
             possible.extend([Incident::MajorityGetsOldCopies; 2]);
             // Only one incident can show each of these bugs.
-            match plan.planted_bug {
-                Some(PlantedBug::StandaloneOverlooked) => possible = vec![Incident::Growth],
-                Some(PlantedBug::CommittedFilesDeleted) => {
+            match plan.injected_bug {
+                Some(InjectedBug::StandaloneOverlooked) => possible = vec![Incident::Growth],
+                Some(InjectedBug::CommittedFilesDeleted) => {
                     possible = vec![Incident::MajorityGetsOldCopies]
                 }
                 _ => {}

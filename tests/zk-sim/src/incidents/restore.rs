@@ -14,7 +14,7 @@ use crate::check::CoveragePoint;
 use crate::check::canaries::{CanaryZnode, read_backup};
 use crate::file_corruption::DATA_DIR;
 use crate::server::{CrashKind, SimServer};
-use crate::world::World;
+use crate::simulation::Simulation;
 
 /// The arguments of `zk restore`.
 struct RestoreCommand {
@@ -23,7 +23,7 @@ struct RestoreCommand {
     epoch: u32,
 }
 
-impl World {
+impl Simulation {
     /// The servers start after the interrupted restores, so the old and the restored history meet.
     /// The operator then repeats the command where it has not taken effect.
     pub(super) fn restore_backup(&mut self) -> StageResult {

@@ -1,4 +1,4 @@
-//! The stages of which incidents consist. A stage that takes time runs the world meanwhile.
+//! The stages of which incidents consist. A stage that takes time runs the simulation meanwhile.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,7 +14,7 @@ use crate::client::workload::create_persistent;
 use crate::file_corruption::DATA_DIR;
 use crate::schedule::{ServerIndex, SimEvent};
 use crate::server::{CrashKind, SimServer};
-use crate::world::{HEALTH_CHECK_INTERVAL, World};
+use crate::simulation::{HEALTH_CHECK_INTERVAL, Simulation};
 
 pub(crate) type StageResult<T = ()> = Result<T, Violation>;
 
@@ -26,7 +26,7 @@ pub(super) enum WriteLocation {
     Quarantine(QuarantineKind),
 }
 
-impl World {
+impl Simulation {
     pub(crate) fn run_for(&mut self, time: Duration) -> StageResult {
         let until = self.ctx.now + time;
         self.ctx.schedule.add(until, SimEvent::StageEnds);
@@ -43,13 +43,14 @@ impl World {
         self.run_for(time)
     }
 
-    /// Runs until the world has reached a goal. That may take as long as a recovery.
+    /// Runs until the simulation has reached a goal. That may take as long as a recovery.
     pub(crate) fn run_until(
         &mut self,
         goal: &str,
         is_reached: impl Fn(&mut Self) -> bool,
     ) -> StageResult {
-        self.ctx.trace_world(|| format!("waiting until {goal}"));
+        self.ctx
+            .trace_simulation(|| format!("waiting until {goal}"));
         let timeout = self.recovery_timeout() + self.time_to_dial_all();
         let deadline = self.ctx.now + timeout;
         while !is_reached(self) {
@@ -116,7 +117,7 @@ impl World {
     }
 
     /// Lets the clients send random requests for a while. The membership must stay, so they send
-    /// none in a world with reconfigs.
+    /// none in a simulation with reconfigs.
     pub(super) fn run_clients(&mut self) -> StageResult {
         if self.ctx.plan.has_reconfigs {
             return Ok(());
@@ -131,10 +132,10 @@ impl World {
 
     /// Lets a client create a canary, and waits until all running servers have it on disk.
     pub(crate) fn write_canary(&mut self, canary: CanaryZnode) -> StageResult {
-        self.run_until("a client creates a canary", |world| {
-            let exists = world.ctx.checker.model.latest_node(canary.0).is_some();
-            for client in world.clients.iter_mut().filter(|_| !exists) {
-                client.send_if_idle(&mut world.ctx, create_persistent(canary.0));
+        self.run_until("a client creates a canary", |simulation| {
+            let exists = simulation.ctx.checker.model.latest_node(canary.0).is_some();
+            for client in simulation.clients.iter_mut().filter(|_| !exists) {
+                client.send_if_idle(&mut simulation.ctx, create_persistent(canary.0));
             }
             exists
         })?;
@@ -143,20 +144,20 @@ impl World {
 
     /// Waits until all servers that have not stopped serve the same tree, and have it on disk.
     pub(crate) fn run_until_settled(&mut self) -> StageResult {
-        self.run_until("the servers serve the same tree", |world| {
-            world.is_settled()
+        self.run_until("the servers serve the same tree", |simulation| {
+            simulation.is_settled()
         })
     }
 
     /// Like [`run_until_settled`](Self::run_until_settled), but also ends if a server has stopped
     /// and none serves.
     pub(super) fn run_until_settled_or_stopped(&mut self) -> StageResult {
-        self.run_until("the servers serve the same tree, or stop", |world| {
-            let has_stopped = world
+        self.run_until("the servers serve the same tree, or stop", |simulation| {
+            let has_stopped = simulation
                 .servers
                 .iter()
                 .any(|server| server.stop_reason.is_some());
-            world.is_settled() || has_stopped && world.serving_servers().next().is_none()
+            simulation.is_settled() || has_stopped && simulation.serving_servers().next().is_none()
         })
     }
 

@@ -20,10 +20,10 @@ use crate::check::CoveragePoint;
 use crate::check::canaries::{CanaryZnode, read_backup};
 use crate::faults::FaultEnd;
 use crate::file_corruption::{DATA_DIR, VERSION_DIR};
-use crate::plan::WorldPlan;
+use crate::plan::SimulationPlan;
 use crate::random::Random;
 use crate::server::{CrashKind, VolumeState};
-use crate::world::{World, WorldPhase};
+use crate::simulation::{Simulation, SimulationPhase};
 use files::FileKind;
 pub(crate) use files::ServerFiles;
 use oracle::MistakeEffect;
@@ -49,7 +49,7 @@ struct Mistake {
     actions: Vec<String>,
 }
 
-impl World {
+impl Simulation {
     /// Keeps a copy of a server's files, unless they are wrong or in the middle of a change.
     pub(crate) fn keep_copy_of_files(&mut self, index: usize) {
         let Some(files) = self.consistent_files(index) else {
@@ -144,7 +144,8 @@ impl World {
                 self.draw_copy(other)
             }
             _ => {
-                // The servers of another ensemble have other addresses, which this world lacks.
+                // The servers of another ensemble have other addresses, which this simulation
+                // lacks.
                 kinds.retain(|kind| FileKind::DATA.contains(kind));
                 let foreign = mistake.foreign.take();
                 let foreign = foreign.unwrap_or_else(|| self.files_of_other_ensemble());
@@ -189,7 +190,7 @@ impl World {
         let ours = self.ctx.checker.newest_zxid().epoch();
         let epochs = [0, ours.saturating_sub(1), ours + 100];
         let epoch = self.ctx.random.pick(&epochs);
-        let mut other = Self::scripted(WorldPlan::small(self.ctx.random.next(), 1));
+        let mut other = Self::scripted(SimulationPlan::small(self.ctx.random.next(), 1));
         for server in &other.servers {
             for name in ["acceptedEpoch", "currentEpoch"] {
                 let path = Path::new(VERSION_DIR).join(name);
@@ -245,7 +246,7 @@ impl World {
                         .is_some_and(|backup| backup.tree().get(canary.0).is_some()),
                 };
                 // An incident waits until the server has stopped.
-                if self.phase == WorldPhase::InjectingFaults {
+                if self.phase == SimulationPhase::InjectingFaults {
                     let wait = self.ctx.random.exponential_delay(WRONG_VOLUME_TIME_MEAN);
                     self.schedule_fault_end(wait, FaultEnd::ReturnOwnFiles(index));
                 }

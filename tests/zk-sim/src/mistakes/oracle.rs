@@ -35,7 +35,7 @@ use super::files::{FileKind, HistoryEnd, Position};
 use crate::random::Random;
 use crate::schedule::ServerIndex;
 use crate::server::SimServer;
-use crate::world::{World, WorldPhase};
+use crate::simulation::{Simulation, SimulationPhase};
 
 /// The rows of the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub(super) enum MistakeEffect {
     Unbounded,
 }
 
-impl World {
+impl Simulation {
     pub(super) fn effect_of(&self, index: usize, mistake: &Mistake) -> MistakeEffect {
         let Mistake { before, after, .. } = mistake;
         let server = self.server(index);
@@ -118,7 +118,7 @@ impl World {
         let lost = self.server(index);
         // A leader that still counts the server as synchronized may make it a necessary voter.
         let may_become_necessary = self.ctx.plan.has_reconfigs
-            && self.phase == WorldPhase::InjectingFaults
+            && self.phase == SimulationPhase::InjectingFaults
             && self
                 .servers
                 .iter()

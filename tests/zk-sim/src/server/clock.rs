@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use zk_server_core::InputTime;
 
-use crate::planted::PlantedBug;
+use crate::injected::InjectedBug;
 use crate::schedule::SimTime;
 
-/// The wall clock's time when the world begins, in ms.
+/// The wall clock's time when the simulation begins, in ms.
 const WALL_CLOCK_START_MS: i64 = 1_700_000_000_000;
 
 /// A monotonic clock that may run too fast or too slow, and a wall clock that may jump.
@@ -19,47 +19,47 @@ pub(crate) struct MachineClock {
     /// The rate, in millionths of the right one.
     rate_ppm: u64,
     wall_offset_ms: i64,
-    /// The planted bug. One of them affects how the server uses its clocks.
-    planted_bug: Option<PlantedBug>,
+    /// The injected bug. One of them affects how the server uses its clocks.
+    injected_bug: Option<InjectedBug>,
 }
 
 impl MachineClock {
     pub(crate) fn new(
         reading_at_rate_change: Duration,
         rate_ppm: u64,
-        planted_bug: Option<PlantedBug>,
+        injected_bug: Option<InjectedBug>,
     ) -> Self {
         Self {
             rate_set_at: SimTime(0),
             reading_at_rate_change,
             rate_ppm,
             wall_offset_ms: 0,
-            planted_bug,
+            injected_bug,
         }
     }
 
-    /// The time as the server sees it, with a planted bug.
+    /// The time as the server sees it, with an injected bug.
     pub(crate) fn now(&self, now: SimTime) -> InputTime {
         let right = self.now_without_bug(now);
-        let (ahead, behind) = self.planted_skew();
+        let (ahead, behind) = self.injected_skew();
         let monotonic = (right.monotonic + ahead).saturating_sub(behind);
         InputTime { monotonic, ..right }
     }
 
     /// How far the server believes its monotonic clock to be ahead, and how far behind. See
-    /// [`PlantedBug::WallClock`].
-    fn planted_skew(&self) -> (Duration, Duration) {
+    /// [`InjectedBug::WallClock`].
+    fn injected_skew(&self) -> (Duration, Duration) {
         let jumped = Duration::from_millis(self.wall_offset_ms.unsigned_abs());
-        match (self.planted_bug, self.wall_offset_ms) {
-            (Some(PlantedBug::WallClock), 0..) => (jumped, Duration::ZERO),
-            (Some(PlantedBug::WallClock), _) => (Duration::ZERO, jumped),
+        match (self.injected_bug, self.wall_offset_ms) {
+            (Some(InjectedBug::WallClock), 0..) => (jumped, Duration::ZERO),
+            (Some(InjectedBug::WallClock), _) => (Duration::ZERO, jumped),
             _ => (Duration::ZERO, Duration::ZERO),
         }
     }
 
     /// The time that the server's clocks show.
     pub(crate) fn now_without_bug(&self, now: SimTime) -> InputTime {
-        let elapsed_ms = i64::try_from(now.0 / 1_000).expect("a world is short");
+        let elapsed_ms = i64::try_from(now.0 / 1_000).expect("a simulation is short");
         InputTime {
             monotonic: self.monotonic(now),
             wall_ms: WALL_CLOCK_START_MS + elapsed_ms + self.wall_offset_ms,
@@ -73,7 +73,7 @@ impl MachineClock {
 
     /// The virtual time at which the server will see its monotonic clock show `shown`.
     pub(crate) fn virtual_time_of(&self, shown: Duration) -> SimTime {
-        let (ahead, behind) = self.planted_skew();
+        let (ahead, behind) = self.injected_skew();
         let shown = (shown + behind).saturating_sub(ahead);
         let left = shown.saturating_sub(self.reading_at_rate_change).as_nanos() * 1_000;
         let micros = (left + u128::from(self.rate_ppm - 1)) / u128::from(self.rate_ppm);

@@ -19,10 +19,10 @@ use zk_storage::{
     SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker,
 };
 
-use super::planted_storage::ShadowStorage;
+use super::injected_storage::ShadowStorage;
 use super::recovery::{RecoveredHistory, SimStorageHost};
-use crate::plan::{DiskPlan, WorldPlan};
-use crate::planted::PlantedBug;
+use crate::injected::InjectedBug;
+use crate::plan::{DiskPlan, SimulationPlan};
 use crate::random::Random;
 use crate::schedule::SimTime;
 
@@ -84,10 +84,10 @@ pub(crate) struct SimStorage {
     last_zxid: Zxid,
     /// The newest snapshot that this incarnation has written or read.
     pub(crate) newest_snapshot: Zxid,
-    planted_bug: Option<PlantedBug>,
-    /// The storage for planted bugs.
+    injected_bug: Option<InjectedBug>,
+    /// The storage for injected bugs.
     shadow_storage: ShadowStorage,
-    /// A planted bug has reported the current work as done before it was.
+    /// An injected bug has reported the current work as done before it was.
     is_reported_early: bool,
     /// How many times longer than usual each job takes.
     pub(crate) slowdown: u32,
@@ -97,7 +97,7 @@ pub(crate) struct SimStorage {
 
 impl SimStorage {
     pub(super) fn new(
-        plan: &WorldPlan,
+        plan: &SimulationPlan,
         handles: StorageHandles<RecoveredHistory>,
         shadow_storage: ShadowStorage,
         last_zxid: Zxid,
@@ -106,7 +106,7 @@ impl SimStorage {
             plan: plan.disk.clone(),
             last_zxid,
             newest_snapshot: Zxid::ZERO,
-            planted_bug: plan.planted_bug,
+            injected_bug: plan.injected_bug,
             shadow_storage,
             is_reported_early: false,
             worker: handles.worker,
@@ -144,7 +144,7 @@ impl SimStorage {
     }
 
     pub(super) fn record_committed(&mut self, zxid: Zxid) {
-        if self.planted_bug != Some(PlantedBug::CommitNotRecorded) {
+        if self.injected_bug != Some(InjectedBug::CommitNotRecorded) {
             self.worker.record_committed(zxid);
         }
     }
@@ -190,17 +190,17 @@ impl SimStorage {
         Some(self.apply_slowdown(takes))
     }
 
-    /// The result that a planted bug reports while the log thread is still at work.
-    pub(crate) fn planted_early_outcome(&mut self) -> Option<DiskOutcome> {
+    /// The result that an injected bug reports while the log thread is still at work.
+    pub(crate) fn injected_early_outcome(&mut self) -> Option<DiskOutcome> {
         let LogThreadWork::Job(job) = self.current_work.as_ref()? else {
             return None;
         };
-        let input = match (self.planted_bug?, job) {
-            (PlantedBug::AckBeforeFlush, StorageJob::Append(txns)) => {
+        let input = match (self.injected_bug?, job) {
+            (InjectedBug::AckBeforeFlush, StorageJob::Append(txns)) => {
                 txns.last().map(|&(zxid, _)| Input::Flushed { zxid })
             }
             (
-                PlantedBug::PromiseBeforeFile,
+                InjectedBug::PromiseBeforeFile,
                 StorageJob::AcceptEpoch(_) | StorageJob::SetCurrentEpoch(_),
             ) => Some(Input::Quorum(QuorumInput::EpochPersisted)),
             _ => None,
@@ -257,10 +257,10 @@ impl SimStorage {
             self.worker.lend_snapshot_store(snapshots);
         }
         let is_ready_for_snapshot = matches!(job, StorageJob::ReceiveSnapshot { .. });
-        let outcome = match self.planted_bug {
+        let outcome = match self.injected_bug {
             None => self.worker.perform_job(job)?,
-            Some(planted) => self.shadow_storage.perform_with_bug(
-                planted,
+            Some(injected) => self.shadow_storage.perform_with_bug(
+                injected,
                 &mut self.worker,
                 job,
                 self.last_zxid,
@@ -292,14 +292,14 @@ impl SimStorage {
 
     /// Searches the log for the transactions that a learner lacks.
     fn read_log(&self, link: QuorumLink, after: Zxid, to: Zxid) -> QuorumInput {
-        // Snapshots are small in these worlds. With a limit in proportion to them, the log would
-        // never be sent.
+        // Snapshots are small in these simulations. With a limit in proportion to them, the log
+        // would never be sent.
         let bytes_max = self.plan.log_read_bytes_max as u64;
         let checked = self.history.check_diff(after, to, bytes_max);
         let has_diff = checked.is_ok();
         let mut common = checked.ok().flatten();
-        // With the planted bug, an earlier transaction passes for the learner's last one.
-        if self.planted_bug == Some(PlantedBug::DiffWithHole)
+        // With the injected bug, an earlier transaction passes for the learner's last one.
+        if self.injected_bug == Some(InjectedBug::DiffWithHole)
             && let Some(header) = &mut common
         {
             header.zxid = after;
@@ -318,7 +318,7 @@ impl SimStorage {
         to: Zxid,
         packets: &mut Vec<u8>,
     ) -> Result<(), HistoryError> {
-        if self.planted_bug == Some(PlantedBug::DiffWithHole) {
+        if self.injected_bug == Some(InjectedBug::DiffWithHole) {
             after = self.history.txns_after(after, to)?.start_zxid();
         }
         self.history.diff(after, to).send(|chunk| {
@@ -333,7 +333,7 @@ impl SimStorage {
         &mut self,
         bytes: Bytes,
     ) -> Result<Option<Bytes>, SnapshotFeedError> {
-        if self.planted_bug.is_some() {
+        if self.injected_bug.is_some() {
             self.shadow_storage.record_snapshot_chunk(&bytes);
         }
         self.worker.feed_snapshot(bytes)
@@ -342,8 +342,8 @@ impl SimStorage {
     /// Writes the current snapshot. Returns its zxid and its length.
     pub(crate) fn finish_snapshot(&mut self) -> Result<(Zxid, u64), StorageFailure> {
         let view = self.current_snapshot.take().expect("the thread is at work");
-        let zxid = match self.planted_bug {
-            Some(PlantedBug::SnapshotNamedAhead) => self.last_zxid.max(view.zxid),
+        let zxid = match self.injected_bug {
+            Some(InjectedBug::SnapshotNamedAhead) => self.last_zxid.max(view.zxid),
             _ => view.zxid,
         };
         let snapshots = self.snapshots.as_mut().expect("the history is in use");

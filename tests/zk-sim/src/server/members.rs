@@ -18,7 +18,7 @@ use super::{CrashKind, SimServer};
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
 use crate::file_corruption::DATA_DIR;
-use crate::plan::{WorldPlan, server_line};
+use crate::plan::{SimulationPlan, server_line};
 use crate::schedule::SimEvent;
 
 pub(crate) const CONFIG_DIR: &str = "/conf";
@@ -31,8 +31,8 @@ const CORRECTION_TIME_MEAN: Duration = Duration::from_millis(300);
 
 impl SimServer {
     /// Writes the files that a server needs for its first start.
-    pub(crate) fn install(&self, plan: &WorldPlan) {
-        let members = self.initial_membership(plan.planted_bug, plan.initial_membership());
+    pub(crate) fn install(&self, plan: &SimulationPlan) {
+        let members = self.initial_membership(plan.injected_bug, plan.initial_membership());
         self.write_config(plan, &members);
         self.write_my_id();
         let is_voter = members.participants().any(|(id, _)| id == self.id);
@@ -43,7 +43,7 @@ impl SimServer {
     }
 
     /// Configures these members without a version. A server that is not among them observes them.
-    pub(crate) fn write_config(&self, plan: &WorldPlan, members: &EnsembleConfig) {
+    pub(crate) fn write_config(&self, plan: &SimulationPlan, members: &EnsembleConfig) {
         let mut servers = members.servers().clone();
         let observer = || server_line(self.id, ServerRole::Observer);
         servers.entry(self.id).or_insert_with(observer);
@@ -54,7 +54,7 @@ impl SimServer {
     }
 
     /// Configures a server that runs alone.
-    pub(crate) fn write_standalone_config(&self, plan: &WorldPlan) {
+    pub(crate) fn write_standalone_config(&self, plan: &SimulationPlan) {
         let text = settings_text(plan) + "clientPort=2181\n";
         self.disk.put_file(&config_path(), text.as_bytes());
     }
@@ -99,11 +99,11 @@ impl SimServer {
     /// Reads the configuration.
     pub(super) fn load_config(
         &self,
-        plan: &WorldPlan,
+        plan: &SimulationPlan,
         file_system: &dyn FileSystem,
     ) -> Result<Config, ConfigError> {
         let config = read_config(plan, file_system)?;
-        // In half of the worlds, the operator configures a removed server like a new one, as
+        // In half of the simulations, the operator configures a removed server like a new one, as
         // Apache's server demands.
         if let Some(membership) = &config.membership
             && plan.seed % 2 == 1
@@ -133,7 +133,7 @@ fn my_id_path() -> PathBuf {
     Path::new(DATA_DIR).join("myid")
 }
 
-fn read_config(plan: &WorldPlan, file_system: &dyn FileSystem) -> Result<Config, ConfigError> {
+fn read_config(plan: &SimulationPlan, file_system: &dyn FileSystem) -> Result<Config, ConfigError> {
     let read_file = |path: &Path| {
         let content = atomic::read_if_exists(file_system, path, usize::MAX);
         let text = content.map_err(io::Error::other)?.map(String::from_utf8);
@@ -153,7 +153,7 @@ fn read_config(plan: &WorldPlan, file_system: &dyn FileSystem) -> Result<Config,
     };
     let mut config = Config::parse(&sources, read_file)?.config;
     config.file = Some(path);
-    // No key can make these limits as low as a world needs them.
+    // No key can make these limits as low as a simulation needs them.
     config.core.turn_steps = plan.turn_steps;
     config.core.long_write_steps = plan.turn_steps.max(100);
     config.storage.zero_chunk_bytes = NonZeroU64::new(4 << 10).expect("not zero");
@@ -163,8 +163,8 @@ fn read_config(plan: &WorldPlan, file_system: &dyn FileSystem) -> Result<Config,
     Ok(config)
 }
 
-/// The lines of `zoo.cfg` that all servers of a world share.
-fn settings_text(plan: &WorldPlan) -> String {
+/// The lines of `zoo.cfg` that all servers of a simulation share.
+fn settings_text(plan: &SimulationPlan) -> String {
     let log_bytes_max = plan.disk.log_bytes_max.map_or(0, NonZeroU64::get);
     let leader_serves = if plan.leader_serves { "yes" } else { "no" };
     let has_local_sessions = plan.local_sessions != LocalSessions::Off;

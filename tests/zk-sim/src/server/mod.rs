@@ -6,10 +6,10 @@
 pub(crate) mod clock;
 mod disk;
 mod election_port;
+mod injected;
+mod injected_disk;
+mod injected_storage;
 mod members;
-mod planted;
-mod planted_disk;
-mod planted_storage;
 mod process;
 mod quorum_port;
 mod recovery;
@@ -30,15 +30,15 @@ use zk_storage::{FileSystem, RecoveredFrom};
 
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
+use crate::injected::InjectedBug;
 use crate::net::{ConnSide, MachineIndex};
-use crate::plan::{WorldPlan, server_id_of};
-use crate::planted::PlantedBug;
+use crate::plan::{SimulationPlan, server_id_of};
 use crate::schedule::{Incarnation, ServerIndex, SimEvent, SimTime};
 use clock::MachineClock;
 use disk::{SimStorage, StorageFailure};
+use injected_disk::SyncSkippingDisk;
+use injected_storage::ShadowStorage;
 pub(crate) use members::{CONFIG_DIR, CONFIG_FILE};
-use planted_disk::SyncSkippingDisk;
-use planted_storage::ShadowStorage;
 use process::{RemotePeer, SimProcess};
 pub(crate) use recovery::RecoveredHistory;
 use recovery::SimStorageHost;
@@ -115,7 +115,7 @@ impl SimServer {
 
     /// Whether it serves clients. A leader that serves none, because of its settings, only has to
     /// lead.
-    pub(crate) fn is_serving(&self, plan: &WorldPlan) -> bool {
+    pub(crate) fn is_serving(&self, plan: &SimulationPlan) -> bool {
         self.core().is_some_and(|core| {
             core.is_serving() && !core.is_read_only() || is_leading(core) && !plan.leader_serves
         })
@@ -185,8 +185,8 @@ impl SimServer {
         let members = match &mut loaded.member {
             Some(member) => {
                 self.adjust_member(ctx, member);
-                if ctx.plan.planted_bug == Some(PlantedBug::FileBeatsHistory) {
-                    planted::forget_reconfigs(&mut loaded.state, member.memberships.active());
+                if ctx.plan.injected_bug == Some(InjectedBug::FileBeatsHistory) {
+                    injected::forget_reconfigs(&mut loaded.state, member.memberships.active());
                 }
                 links.set_members(now.monotonic, member.memberships.voters());
                 member.memberships.clone()
@@ -216,15 +216,15 @@ impl SimServer {
         Ok((process, recovered_zxid))
     }
 
-    fn file_system(&self, plan: &WorldPlan) -> Arc<dyn FileSystem> {
+    fn file_system(&self, plan: &SimulationPlan) -> Arc<dyn FileSystem> {
         let disk = self.disk.clone();
-        match plan.planted_bug {
-            Some(planted_bug) => Arc::new(SyncSkippingDisk { disk, planted_bug }),
+        match plan.injected_bug {
+            Some(injected_bug) => Arc::new(SyncSkippingDisk { disk, injected_bug }),
             None => Arc::new(disk),
         }
     }
 
-    fn start_entropy(&self, plan: &WorldPlan) -> StartEntropy {
+    fn start_entropy(&self, plan: &SimulationPlan) -> StartEntropy {
         let core_seed = plan.seed ^ u64::from(self.incarnation) << 8 ^ u64::from(self.index);
         let session_id_key = u128::from(plan.seed) << 64 | u128::from(self.incarnation);
         StartEntropy {
@@ -247,8 +247,8 @@ impl SimServer {
         if member.is_empty && ctx.checker.is_first_server_standalone {
             settings.awaited_server = Some(ServerId(1));
         }
-        if let Some(planted) = plan.planted_bug {
-            planted::distort_settings(planted, settings);
+        if let Some(injected) = plan.injected_bug {
+            injected::distort_settings(injected, settings);
         }
     }
 
@@ -359,8 +359,8 @@ impl SimServer {
         let right = self.clock.now_without_bug(ctx.now);
         ctx.checker
             .on_input(self.index, &process.core, &input, right);
-        let input = match ctx.plan.planted_bug {
-            Some(planted) => process.distort_input(planted, input),
+        let input = match ctx.plan.injected_bug {
+            Some(injected) => process.distort_input(injected, input),
             None => Some(input),
         };
         if let Some(input) = input {

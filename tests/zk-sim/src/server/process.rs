@@ -21,8 +21,8 @@ use super::disk::{DiskOutcome, SimStorage};
 use super::{MULTI_OPS_MAX, SimServer};
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
+use crate::injected::InjectedBug;
 use crate::net::{ConnNumber, ConnPurpose, ConnSide};
-use crate::planted::PlantedBug;
 use crate::schedule::{SimEvent, SimTime, take_due_wakeup, wakeup_to_schedule};
 use crate::trace::TruncatedDebug;
 
@@ -53,9 +53,9 @@ pub(crate) struct SimProcess {
     /// The next scheduled wake-ups, of the core and of the links.
     core_tick_at: Option<SimTime>,
     pub(super) links_tick_at: Option<SimTime>,
-    /// See [`PlantedBug::DeafToVotes`].
+    /// See [`InjectedBug::DeafToVotes`].
     pub(super) ignores_votes: bool,
-    /// See [`PlantedBug::EpochBeforeHistory`].
+    /// See [`InjectedBug::EpochBeforeHistory`].
     pub(super) deferred_effects: Vec<Effect>,
 }
 
@@ -186,8 +186,8 @@ impl SimServer {
         if let Some(point) = find_sync_from_log(&effects) {
             ctx.checker.record_coverage(point);
         }
-        if let Some(planted) = ctx.plan.planted_bug {
-            process.distort_effects(planted, self.clock.now(ctx.now), &mut effects);
+        if let Some(injected) = ctx.plan.injected_bug {
+            process.distort_effects(injected, self.clock.now(ctx.now), &mut effects);
         }
         if is_compared {
             let core = &process.core;
@@ -662,7 +662,7 @@ impl SimServer {
         }
         let mut next = || {
             let frame = split_frame(input, FRAME_BYTES_MAX);
-            frame.expect("clients of this world send well-formed frames")
+            frame.expect("clients of this simulation send well-formed frames")
         };
         let id = ConnId(conn.into());
         if !has_handshake {
@@ -670,7 +670,7 @@ impl SimServer {
                 return;
             };
             let request = ConnectRequest::decode(&mut Reader::new(&frame));
-            let request = request.expect("clients of this world send well-formed handshakes");
+            let request = request.expect("clients of this simulation send well-formed handshakes");
             let process = self.process.as_mut().expect("it is up");
             process.connections.insert(conn, RemotePeer::Client);
             // The scheduler treats addresses differently from the connections of one address.
@@ -707,7 +707,7 @@ impl SimServer {
                 stall + takes,
                 SimEvent::LogDone(self.index, self.incarnation),
             );
-            if let Some(done) = process.disk.planted_early_outcome() {
+            if let Some(done) = process.disk.injected_early_outcome() {
                 self.on_disk_outcome(ctx, done);
             }
         }
@@ -717,7 +717,7 @@ impl SimServer {
         let process = self.process.as_mut().expect("it is up");
         match process.disk.finish_current_job() {
             Ok(done) => self.on_disk_outcome(ctx, done),
-            Err(_) if ctx.plan.planted_bug == Some(PlantedBug::LogFailureSurvived) => {}
+            Err(_) if ctx.plan.injected_bug == Some(InjectedBug::LogFailureSurvived) => {}
             Err(failure) => self.on_storage_failure(ctx, &failure),
         }
     }
@@ -876,7 +876,7 @@ fn find_sync_from_log(effects: &[Effect]) -> Option<CoveragePoint> {
 fn decode_request(frame: &Bytes) -> IncomingRequest {
     let mut reader = Reader::new(frame);
     let header = RequestHeader::decode(&mut reader);
-    let header = header.expect("clients of this world send well-formed requests");
+    let header = header.expect("clients of this simulation send well-formed requests");
     let request = Request::decode(header.op, &mut reader, MULTI_OPS_MAX);
     IncomingRequest {
         header,

@@ -1,4 +1,4 @@
-//! The facts that the world knows about the volume of a server, and the checks that follow.
+//! The facts that the simulation knows about the volume of a server, and the checks that follow.
 //!
 //! - A server starts from corrupt files with everything that it had flushed, or it quarantines all
 //!   of them. It then serves no client until it has a leader's data.

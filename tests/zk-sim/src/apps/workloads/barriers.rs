@@ -61,7 +61,7 @@ async fn wait_at_barrier(mut task: AppTask) {
     }
 }
 
-/// The last application that arrives may wait until the end of the world.
+/// The last application that arrives may wait until the end of the simulation.
 pub(super) async fn use_double_barrier(mut task: AppTask) {
     let barrier = DoubleBarrier::new(&task.zk, DOUBLE_BARRIER_PATH, DOUBLE_BARRIER_MEMBERS);
     while task.wait_think_time().await {

@@ -1,5 +1,5 @@
-//! The workload of every world. It has recipes for each building block: the queue of a lock, the
-//! znode that is kept alive, the cache, and the value.
+//! The workload of every simulation. It has recipes for each building block: the queue of a lock,
+//! the znode that is kept alive, the cache, and the value.
 
 use zk_client::{ErrorKind, Outcome, Parents};
 use zk_recipes::{

@@ -10,7 +10,7 @@ use crate::apps::AppReport;
 use crate::apps::task::AppTask;
 
 const COMMIT_PATH: &str = "/commit";
-/// Every world has at least one application for each site.
+/// Every simulation has at least one application for each site.
 pub(crate) const SITES: [&str; 2] = ["even", "odd"];
 
 /// An event in the life of one proposal.

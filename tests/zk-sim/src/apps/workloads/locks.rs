@@ -15,7 +15,7 @@ use crate::apps::{CLOCK_SKEW_MAX, HeldResource};
 const RW_LOCK_PATH: &str = "/held/rw";
 /// The right to write. Its holder keeps it during an upgrade or a downgrade.
 const WRITE_RIGHT: &str = "/held/rw (right to write)";
-/// A reader counts as one permit and a writer as all. No world has this many readers.
+/// A reader counts as one permit and a writer as all. No simulation has this many readers.
 const RW_LOCK_PERMITS: u32 = 100;
 pub(crate) const MULTI_LOCK_PATHS: [&str; 3] = ["/held/multi/a", "/held/multi/b", "/held/multi/c"];
 const SELECTOR_PATH: &str = "/held/selector";

@@ -195,7 +195,7 @@ impl AnyMember {
         }
     }
 
-    /// Keeps the member until the end of the world.
+    /// Keeps the member until the end of the simulation.
     async fn stay(self) {
         std::future::pending().await
     }

@@ -18,7 +18,7 @@ use crate::random::Random;
 use members::MemberKind;
 use queues::{ConsumerKind, QueueKind};
 
-/// The use of one recipe, or of a few that belong together, by all applications of a world.
+/// The use of one recipe, or of a few that belong together, by all applications of a simulation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 #[expect(missing_docs, reason = "most workloads have the name of their recipe")]
 pub enum RecipeWorkload {
@@ -56,8 +56,8 @@ pub enum RecipeWorkload {
 }
 
 impl RecipeWorkload {
-    /// Draws the workloads of a world: the basic one, and some of the others. A few worlds have
-    /// all of them.
+    /// Draws the workloads of a simulation: the basic one, and some of the others. A few
+    /// simulations have all of them.
     pub(crate) fn draw_some(random: &mut Random) -> Vec<Self> {
         let per_mille = if random.chance(20) { 1_000 } else { 166 };
         let all = Self::value_variants().iter().copied();

@@ -71,7 +71,7 @@ pub(crate) struct RecipeChecker {
     rejected_numbers: BTreeSet<u64>,
 }
 
-/// The state that a report shows the world to have reached, or the description of a violation.
+/// The state that a report shows the simulation to have reached, or the description of a violation.
 type Verdict = Result<Option<CoveragePoint>, String>;
 
 /// The violated check, and a description.
@@ -132,7 +132,7 @@ impl RecipeChecker {
             .for_each(|work| work.on_app_crashed(app));
     }
 
-    /// Checks a report. Returns the state that it shows the world to have reached.
+    /// Checks a report. Returns the state that it shows the simulation to have reached.
     fn check_report(
         &mut self,
         now: SimTime,

@@ -1,4 +1,4 @@
-//! A world: servers and clients, and the phases of their life.
+//! A simulation: servers and clients, and the phases of their life.
 //!
 //! ```text
 //! faults ──> all faults end ──> a quorum works ──> all servers work ──> clients pause
@@ -7,10 +7,10 @@
 //!
 //! While faults occur, clients must never see anything wrong (safety). After all faults have ended,
 //! the ensemble must recover within a bound (liveness): one leader, all servers serving, every
-//! client connected and answered, all trees equal, and no abandoned session left. In some worlds a
-//! quorum must first work without the other servers.
+//! client connected and answered, all trees equal, and no abandoned session left. In some
+//! simulations a quorum must first work without the other servers.
 //!
-//! Some worlds end with one of the [incidents](crate::incidents).
+//! Some simulations end with one of the [incidents](crate::incidents).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
@@ -30,39 +30,39 @@ use crate::check::{Coverage, CoveragePoint, InvariantChecker, Violation};
 use crate::client::SimClient;
 use crate::context::SimContext;
 use crate::faults::{ActiveFaults, FaultKinds};
+use crate::injected::InjectedBug;
 use crate::mistakes::FileCopies;
 use crate::net::{ConnEvent, ConnNumber, ConnPurpose, ConnSide, SimNetwork};
-use crate::plan::WorldPlan;
-use crate::planted::PlantedBug;
+use crate::plan::SimulationPlan;
 use crate::random::Random;
 use crate::schedule::{ClientIndex, EventSchedule, Incarnation, ServerIndex, SimEvent, SimTime};
 use crate::server::clock::MachineClock;
 use crate::server::{CrashKind, SimServer, is_leading};
 use crate::trace::{Trace, TraceLevel};
 
-/// The smallest number of faults, in worlds with faults.
+/// The smallest number of faults, in simulations with faults.
 const FAULTS_MIN: u64 = 10;
-/// The latest time for the end of faults. Some worlds never reach the smallest number, because the
-/// only allowed kind of fault cannot happen there.
+/// The latest time for the end of faults. Some simulations never reach the smallest number, because
+/// the only allowed kind of fault cannot happen there.
 const FAULT_PHASE_DEADLINE: Duration = Duration::from_secs(600);
-/// The largest number of events in a world. A world with more events never ends.
+/// The largest number of events in a simulation. A simulation with more events never ends.
 const EVENTS_MAX: u64 = 5_000_000;
 /// The time between two checks whether all servers and clients work.
 pub(crate) const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The longest pause of a recipe before it offers failed work again.
 const RECIPE_PAUSE_MAX: Duration = Duration::from_secs(60);
-/// The number of trace lines in a report, for each server and for the rest of the world.
+/// The number of trace lines in a report, for each server and for the rest of the simulation.
 const TRACE_LINES_SHOWN: usize = 200;
 
 #[derive(Debug)]
-pub(crate) struct World {
+pub(crate) struct Simulation {
     pub(crate) ctx: SimContext,
     pub(crate) servers: Vec<SimServer>,
     pub(crate) clients: Vec<SimClient>,
     pub(crate) apps: Vec<SimApp>,
     pub(crate) faults: ActiveFaults,
     pub(crate) file_copies: FileCopies,
-    pub(crate) phase: WorldPhase,
+    pub(crate) phase: SimulationPhase,
     /// Servers that stay down until a quorum of the others works without them.
     pub(crate) servers_kept_down: BTreeSet<ServerIndex>,
     event_count: u64,
@@ -71,32 +71,32 @@ pub(crate) struct World {
     recovery_time: Duration,
 }
 
-/// The phases of a world. Most have a time at which they must be over.
+/// The phases of a simulation. Most have a time at which they must be over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WorldPhase {
+pub(crate) enum SimulationPhase {
     InjectingFaults,
     RecoveringQuorum(SimTime),
     RecoveringAll(SimTime),
     FaultFree,
     Draining(SimTime),
     PowerCut(SimTime),
-    /// The stages of an incident control the world, or it has ended.
+    /// The stages of an incident control the simulation, or it has ended.
     Scripted,
 }
 
-/// The result of a world.
+/// The result of a simulation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct WorldReport {
+pub struct SimulationReport {
     /// The seed.
     pub seed: u64,
     /// A hash of the trace. It is equal in every run of the seed.
     pub trace_hash: u64,
     /// The first violation, if there was one.
     pub violation: Option<Violation>,
-    /// The last lines of the trace. Empty unless [`WorldOptions::trace`] requests them.
+    /// The last lines of the trace. Empty unless [`SimulationOptions::trace`] requests them.
     pub last_lines: Vec<String>,
-    /// The files of each server, below a directory for each. Empty unless [`WorldOptions::trace`]
-    /// requests them.
+    /// The files of each server, below a directory for each. Empty unless
+    /// [`SimulationOptions::trace`] requests them.
     pub files: BTreeMap<PathBuf, Vec<u8>>,
     /// The virtual time that has passed.
     pub time: Duration,
@@ -112,75 +112,81 @@ pub struct WorldReport {
 
 /// The options of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct WorldOptions {
+pub struct SimulationOptions {
     /// The faults that may occur in it.
     pub faults: FaultKinds,
-    /// A bug to plant.
-    pub planted: Option<PlantedBug>,
+    /// A bug to inject.
+    pub injected: Option<InjectedBug>,
     /// Whether applications use recipes, instead of clients that send random requests.
     pub recipes: bool,
-    /// The only workload of the applications. With `None`, a planted bug of the recipes or the seed
-    /// chooses the workloads.
+    /// The only workload of the applications. With `None`, an injected bug of the recipes or the
+    /// seed chooses the workloads.
     pub workload: Option<RecipeWorkload>,
     /// The lines of text that the run makes.
     pub trace: TraceLevel,
 }
 
-/// Runs the world of a seed.
+/// Runs the simulation of a seed.
 #[must_use]
-pub fn run(seed: u64, options: WorldOptions) -> WorldReport {
-    let mut world = World::new(seed, options);
+pub fn run(seed: u64, options: SimulationOptions) -> SimulationReport {
+    let mut simulation = Simulation::new(seed, options);
     let run = AssertUnwindSafe(|| {
-        while world.phase != WorldPhase::Scripted && world.handle_next_event() {}
-        if world.ctx.checker.violation.is_none() {
-            world.ctx.checker.violation = world.run_incident().err();
+        while simulation.phase != SimulationPhase::Scripted && simulation.handle_next_event() {}
+        if simulation.ctx.checker.violation.is_none() {
+            simulation.ctx.checker.violation = simulation.run_incident().err();
         }
     });
     if let Err(panic) = std::panic::catch_unwind(run) {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or(panic.downcast_ref::<&str>().copied());
         let what = format!("panic: {}", text.unwrap_or("without a message"));
-        world.ctx.checker.fail_check(world.ctx.now, "assert", what);
+        simulation
+            .ctx
+            .checker
+            .fail_check(simulation.ctx.now, "assert", what);
     }
-    world.into_report()
+    simulation.into_report()
 }
 
-impl World {
-    fn new(seed: u64, options: WorldOptions) -> Self {
-        let plan = WorldPlan {
-            planted_bug: options.planted,
-            ..WorldPlan::draw(seed, options.faults)
+impl Simulation {
+    fn new(seed: u64, options: SimulationOptions) -> Self {
+        let plan = SimulationPlan {
+            injected_bug: options.injected,
+            ..SimulationPlan::draw(seed, options.faults)
         };
         let plan = if options.recipes {
-            let of_bug = options.planted.and_then(PlantedBug::workload_and_check);
+            let of_bug = options.injected.and_then(InjectedBug::workload_and_check);
             let only = options.workload.or(of_bug.map(|(workload, _)| workload));
             plan.with_apps(options.faults, only)
         } else {
             plan.with_mistakes(options.faults)
         };
-        let mut world = Self::from_plan(plan, options.trace);
-        world.start();
-        world
+        let mut simulation = Self::from_plan(plan, options.trace);
+        simulation.start();
+        simulation
     }
 
-    /// A world without random faults. Its servers are down, and its clients are paused.
-    pub(crate) fn scripted(plan: WorldPlan) -> Self {
-        let mut world = Self::from_plan(plan, TraceLevel::Nothing);
-        world.phase = WorldPhase::Scripted;
-        world.ctx.is_healed = true;
-        world.add_clients();
-        world.clients.iter_mut().for_each(SimClient::pause_requests);
-        world
+    /// A simulation without random faults. Its servers are down, and its clients are paused.
+    pub(crate) fn scripted(plan: SimulationPlan) -> Self {
+        let mut simulation = Self::from_plan(plan, TraceLevel::Nothing);
+        simulation.phase = SimulationPhase::Scripted;
+        simulation.ctx.is_healed = true;
+        simulation.add_clients();
+        simulation
+            .clients
+            .iter_mut()
+            .for_each(SimClient::pause_requests);
+        simulation
     }
 
-    fn from_plan(plan: WorldPlan, trace: TraceLevel) -> Self {
+    fn from_plan(plan: SimulationPlan, trace: TraceLevel) -> Self {
         let mut random = Random::new(plan.seed);
         let servers = (0..plan.server_count()).map(|index| {
             let shown = Duration::from_secs(1 + random.below(1_000_000));
             let off = random.below(plan.drift_ppm + 1);
             let no = ServerIndex::try_from(index).expect("few servers");
             let rate = 1_000_000 - plan.drift_ppm / 2 + off;
-            SimServer::new(no, MachineClock::new(shown, rate, plan.planted_bug))
+            SimServer::new(no, MachineClock::new(shown, rate, plan.injected_bug))
         });
         let servers: Vec<_> = servers.collect();
         let has_final_power_cut = random.chance(300);
@@ -194,25 +200,25 @@ impl World {
             random,
             plan,
         };
-        let mut world = Self {
+        let mut simulation = Self {
             ctx,
             servers,
             clients: Vec::new(),
             apps: Vec::new(),
             faults: ActiveFaults::default(),
             file_copies: FileCopies::default(),
-            phase: WorldPhase::InjectingFaults,
+            phase: SimulationPhase::InjectingFaults,
             servers_kept_down: BTreeSet::new(),
             event_count: 0,
             has_final_power_cut,
             healed_at: SimTime(0),
             recovery_time: Duration::ZERO,
         };
-        for index in 0..world.servers.len() {
-            world.server(index).install(&world.ctx.plan);
-            world.keep_copy_of_files(index);
+        for index in 0..simulation.servers.len() {
+            simulation.server(index).install(&simulation.ctx.plan);
+            simulation.keep_copy_of_files(index);
         }
-        world
+        simulation
     }
 
     fn add_clients(&mut self) {
@@ -225,7 +231,7 @@ impl World {
     fn start(&mut self) {
         let ctx = &mut self.ctx;
         let plan = ctx.plan.clone();
-        ctx.trace_world(|| format!("{plan:#?}"));
+        ctx.trace_simulation(|| format!("{plan:#?}"));
         for server in &self.servers {
             let wait = ctx.random.exponential_delay(Duration::from_millis(50));
             ctx.schedule_after(wait, SimEvent::ServerStarts(server.index, 0));
@@ -243,7 +249,7 @@ impl World {
         ctx.schedule_after(plan.faults.phase_duration, SimEvent::AllFaultsEnd);
     }
 
-    /// Handles the next event. Returns `false` if the world must end early.
+    /// Handles the next event. Returns `false` if the simulation must end early.
     pub(crate) fn handle_next_event(&mut self) -> bool {
         let Some((at, event)) = self.ctx.schedule.next() else {
             let what = "no event is scheduled".into();
@@ -255,7 +261,7 @@ impl World {
         self.on_event(event);
         self.event_count += 1;
         if self.event_count == EVENTS_MAX {
-            let what = format!("the world has not ended after {EVENTS_MAX} events");
+            let what = format!("the simulation has not ended after {EVENTS_MAX} events");
             self.ctx.checker.fail_check(self.ctx.now, "C9", what);
         }
         self.ctx.checker.violation.is_none()
@@ -296,7 +302,7 @@ impl World {
             SimEvent::ClientWakes(no) => {
                 let client = self.clients.get_mut(usize::from(no));
                 client
-                    .expect("a client of the world")
+                    .expect("a client of the simulation")
                     .on_wake(&mut self.ctx);
             }
             SimEvent::AppTick(no, incarnation) => {
@@ -317,7 +323,7 @@ impl World {
                     app.set_suspended(ctx, false);
                 }
             }
-            SimEvent::FaultBegins if self.phase == WorldPhase::InjectingFaults => {
+            SimEvent::FaultBegins if self.phase == SimulationPhase::InjectingFaults => {
                 self.begin_fault()
             }
             SimEvent::FaultBegins | SimEvent::StageEnds => {}
@@ -333,7 +339,7 @@ impl World {
             return;
         }
         let faults = &self.ctx.plan.faults;
-        let may_err = faults.has_mistakes() && self.phase == WorldPhase::InjectingFaults;
+        let may_err = faults.has_mistakes() && self.phase == SimulationPhase::InjectingFaults;
         if may_err && self.ctx.random.chance(faults.mistake_per_mille) {
             self.make_survivable_mistake(index);
         }
@@ -351,7 +357,7 @@ impl World {
         handle: impl FnOnce(&mut SimServer, &mut SimContext),
     ) {
         let server = self.servers.get_mut(usize::from(no));
-        let server = server.expect("a server of the world");
+        let server = server.expect("a server of the simulation");
         if server.incarnation != incarnation || server.process.is_none() {
             return;
         }
@@ -363,7 +369,7 @@ impl World {
 
     fn resume_server(&mut self, no: ServerIndex, incarnation: Incarnation) {
         let server = self.servers.get_mut(usize::from(no));
-        let server = server.expect("a server of the world");
+        let server = server.expect("a server of the simulation");
         if server.incarnation == incarnation {
             // The process may handle waiting messages and timers in any order.
             let wait = self.ctx.plan.net.jitter_mean;
@@ -405,7 +411,7 @@ impl World {
             }
         };
         let client = self.clients.get_mut(usize::from(client));
-        let client = client.expect("a client of the world");
+        let client = client.expect("a client of the simulation");
         match arrival {
             ConnEvent::Nothing => {}
             ConnEvent::Accepted => unreachable!("clients listen nowhere"),
@@ -439,15 +445,20 @@ impl World {
 
     pub(crate) fn app_and_context(&mut self, index: usize) -> (&mut SimApp, &mut SimContext) {
         let app = self.apps.get_mut(index);
-        (app.expect("an application of the world"), &mut self.ctx)
+        (
+            app.expect("an application of the simulation"),
+            &mut self.ctx,
+        )
     }
 
     pub(crate) fn server(&self, index: usize) -> &SimServer {
-        self.servers.get(index).expect("a server of the world")
+        self.servers.get(index).expect("a server of the simulation")
     }
 
     pub(crate) fn server_mut(&mut self, index: usize) -> &mut SimServer {
-        self.servers.get_mut(index).expect("a server of the world")
+        self.servers
+            .get_mut(index)
+            .expect("a server of the simulation")
     }
 
     /// The server with the newest history among those that believe they lead.
@@ -487,7 +498,7 @@ impl World {
         }
         self.healed_at = self.ctx.now;
         self.ctx.is_healed = true;
-        self.ctx.trace_world(|| "all faults end".into());
+        self.ctx.trace_simulation(|| "all faults end".into());
         self.end_all_faults();
         self.ctx.plan.faults.break_links_per_mille = 0;
         let (ticks, _) = self.ctx.plan.workload.session_timeout_ticks;
@@ -516,9 +527,9 @@ impl World {
         self.servers_kept_down = gone;
         let until = self.ctx.now + self.recovery_timeout();
         self.phase = if self.servers_kept_down.is_empty() {
-            WorldPhase::RecoveringAll(until)
+            SimulationPhase::RecoveringAll(until)
         } else {
-            WorldPhase::RecoveringQuorum(until + self.time_to_dial_all())
+            SimulationPhase::RecoveringQuorum(until + self.time_to_dial_all())
         };
         self.ctx
             .schedule_after(HEALTH_CHECK_INTERVAL, SimEvent::HealthCheck);
@@ -562,7 +573,7 @@ impl World {
             let (server, ctx) = self.server_and_context(no.into());
             server.start(ctx);
         }
-        self.phase = WorldPhase::RecoveringAll(self.ctx.now + self.recovery_timeout());
+        self.phase = SimulationPhase::RecoveringAll(self.ctx.now + self.recovery_timeout());
     }
 
     fn check_health(&mut self) {
@@ -571,25 +582,27 @@ impl World {
             .schedule_after(HEALTH_CHECK_INTERVAL, SimEvent::HealthCheck);
         let problem = self.first_health_problem();
         match self.phase {
-            WorldPhase::RecoveringQuorum(_) if problem.is_none() => {
+            SimulationPhase::RecoveringQuorum(_) if problem.is_none() => {
                 self.ctx
                     .checker
                     .record_coverage(CoveragePoint::ServedByQuorumOnly);
                 self.start_servers_kept_down();
             }
             // A leader can accept a reconfig that needs servers which have just crashed.
-            WorldPhase::RecoveringQuorum(_) if !self.can_serve_without(&self.servers_kept_down) => {
+            SimulationPhase::RecoveringQuorum(_)
+                if !self.can_serve_without(&self.servers_kept_down) =>
+            {
                 self.start_servers_kept_down();
             }
-            WorldPhase::RecoveringAll(_) if problem.is_none() => {
+            SimulationPhase::RecoveringAll(_) if problem.is_none() => {
                 self.ctx
-                    .trace_world(|| "all servers and clients work".into());
+                    .trace_simulation(|| "all servers and clients work".into());
                 self.recovery_time = now.since(self.healed_at);
                 self.ctx.checker.fault_free_since = Some(now);
-                self.phase = WorldPhase::FaultFree;
+                self.phase = SimulationPhase::FaultFree;
             }
-            WorldPhase::FaultFree if now >= SimTime(0) + self.ctx.plan.duration_min => {
-                self.ctx.trace_world(|| "clients rest".into());
+            SimulationPhase::FaultFree if now >= SimTime(0) + self.ctx.plan.duration_min => {
+                self.ctx.trace_simulation(|| "clients rest".into());
                 self.clients.iter_mut().for_each(SimClient::pause_requests);
                 for app in &self.apps {
                     app.request_finish();
@@ -599,24 +612,24 @@ impl World {
                 } else {
                     RECIPE_PAUSE_MAX
                 };
-                self.phase = WorldPhase::Draining(now + self.recovery_timeout() + pause);
+                self.phase = SimulationPhase::Draining(now + self.recovery_timeout() + pause);
             }
-            WorldPhase::Draining(_) if problem.is_none() && self.is_drained() => {
+            SimulationPhase::Draining(_) if problem.is_none() && self.is_drained() => {
                 self.check_final_state();
                 if self.has_final_power_cut && self.apps.is_empty() {
                     self.cut_power();
                 } else {
-                    self.phase = WorldPhase::Scripted;
+                    self.phase = SimulationPhase::Scripted;
                 }
             }
-            WorldPhase::PowerCut(_) if problem.is_none() && self.is_drained() => {
+            SimulationPhase::PowerCut(_) if problem.is_none() && self.is_drained() => {
                 self.check_final_state();
-                self.phase = WorldPhase::Scripted;
+                self.phase = SimulationPhase::Scripted;
             }
-            WorldPhase::RecoveringQuorum(until)
-            | WorldPhase::RecoveringAll(until)
-            | WorldPhase::Draining(until)
-            | WorldPhase::PowerCut(until)
+            SimulationPhase::RecoveringQuorum(until)
+            | SimulationPhase::RecoveringAll(until)
+            | SimulationPhase::Draining(until)
+            | SimulationPhase::PowerCut(until)
                 if now >= until =>
             {
                 let (check, problem) = self.timeout_violation(problem);
@@ -711,7 +724,8 @@ impl World {
 
     /// Cuts the power of all machines. They lose everything that is not synced.
     fn cut_power(&mut self) {
-        self.ctx.trace_world(|| "all machines lose power".into());
+        self.ctx
+            .trace_simulation(|| "all machines lose power".into());
         self.ctx.checker.fault_free_since = None;
         for server in &mut self.servers {
             server.crash(&mut self.ctx, CrashKind::PowerCut);
@@ -719,14 +733,14 @@ impl World {
             let event = SimEvent::ServerStarts(server.index, server.incarnation);
             self.ctx.schedule_after(wait, event);
         }
-        self.phase = WorldPhase::PowerCut(self.ctx.now + self.recovery_timeout());
+        self.phase = SimulationPhase::PowerCut(self.ctx.now + self.recovery_timeout());
     }
 
-    fn into_report(self) -> WorldReport {
+    fn into_report(self) -> SimulationReport {
         let ctx = self.ctx;
         let mut trace = ctx.trace;
         trace.hash_word(ctx.checker.newest_zxid().0.cast_unsigned());
-        WorldReport {
+        SimulationReport {
             seed: ctx.plan.seed,
             trace_hash: trace.hash(),
             violation: ctx.checker.violation,

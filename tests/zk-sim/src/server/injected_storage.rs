@@ -10,7 +10,7 @@ use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{JobOutcome, Storage, StorageConfig, StorageJob, StorageWorker, WorkerHost as _};
 
 use super::recovery::{RecoveredHistory, SimStorageHost};
-use crate::planted::PlantedBug;
+use crate::injected::InjectedBug;
 
 type StateWithHistory = (RecoveredState, RecoveredHistory);
 
@@ -29,27 +29,27 @@ impl ShadowStorage {
     /// Does a job as a server with the bug would. `last` is the newest transaction on disk.
     pub(super) fn perform_with_bug(
         &mut self,
-        planted: PlantedBug,
+        injected: InjectedBug,
         worker: &mut StorageWorker<SimStorageHost>,
         job: ServerJob,
         last: Zxid,
     ) -> Result<ServerJobOutcome<RecoveredHistory>, DataError> {
-        match (planted, job) {
-            (PlantedBug::TruncForgotten, StorageJob::Truncate { tree, .. }) => {
+        match (injected, job) {
+            (InjectedBug::TruncForgotten, StorageJob::Truncate { tree, .. }) => {
                 worker.perform_job(StorageJob::Truncate { target: last, tree })
             }
-            (PlantedBug::TruncForgotten, StorageJob::TruncateTail(_)) => {
+            (InjectedBug::TruncForgotten, StorageJob::TruncateTail(_)) => {
                 worker.perform_job(StorageJob::TruncateTail(last))
             }
-            (PlantedBug::TruncatedInMemory, job @ StorageJob::TruncateTail(_)) => {
+            (InjectedBug::TruncatedInMemory, job @ StorageJob::TruncateTail(_)) => {
                 worker.perform_job(job)?;
                 Ok(JobOutcome::TailTruncated(Ok(last)))
             }
-            (PlantedBug::TruncatedInMemory, job @ StorageJob::Truncate { .. }) => {
+            (InjectedBug::TruncatedInMemory, job @ StorageJob::Truncate { .. }) => {
                 let before = self.recover_state()?;
                 Ok(with_recovered_state(worker.perform_job(job)?, before))
             }
-            (PlantedBug::SnapshotInMemory, StorageJob::InstallSnapshot) => {
+            (InjectedBug::SnapshotInMemory, StorageJob::InstallSnapshot) => {
                 let state = self.recover_received_snapshot()?;
                 let JobOutcome::SnapshotAbandoned {
                     report, snapshots, ..

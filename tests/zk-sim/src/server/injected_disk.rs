@@ -7,20 +7,20 @@ use std::path::{Path, PathBuf};
 use zk_storage::memory::MemoryFileSystem;
 use zk_storage::{DirEntry, DiskSpace, File, FileId, FileSystem, OpenMode};
 
-use crate::planted::PlantedBug;
+use crate::injected::InjectedBug;
 
-/// See [`PlantedBug`].
+/// See [`InjectedBug`].
 #[derive(Debug)]
 pub(super) struct SyncSkippingDisk {
     pub(super) disk: MemoryFileSystem,
-    pub(super) planted_bug: PlantedBug,
+    pub(super) injected_bug: InjectedBug,
 }
 
 #[derive(Debug)]
 struct SyncSkippingFile {
     file: Box<dyn File>,
     path: PathBuf,
-    planted_bug: PlantedBug,
+    injected_bug: InjectedBug,
 }
 
 fn is_snapshot(path: &Path) -> bool {
@@ -49,7 +49,7 @@ impl FileSystem for SyncSkippingDisk {
         Ok(Box::new(SyncSkippingFile {
             file: self.disk.open(path, mode)?,
             path: path.to_owned(),
-            planted_bug: self.planted_bug,
+            injected_bug: self.injected_bug,
         }))
     }
 
@@ -62,9 +62,9 @@ impl FileSystem for SyncSkippingDisk {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let deleted_copies = match self.planted_bug {
-            PlantedBug::CorruptFilesDeleted => ".corrupt/",
-            PlantedBug::CommittedFilesDeleted => ".committed/",
+        let deleted_copies = match self.injected_bug {
+            InjectedBug::CorruptFilesDeleted => ".corrupt/",
+            InjectedBug::CommittedFilesDeleted => ".committed/",
             _ => return self.disk.rename(from, to),
         };
         if to.to_string_lossy().contains(deleted_copies) {
@@ -82,8 +82,8 @@ impl FileSystem for SyncSkippingDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        match self.planted_bug {
-            PlantedBug::NamesNotSynced => Ok(()),
+        match self.injected_bug {
+            InjectedBug::NamesNotSynced => Ok(()),
             _ => self.disk.sync_dir(dir),
         }
     }
@@ -127,9 +127,9 @@ impl File for SyncSkippingFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        match self.planted_bug {
-            PlantedBug::SnapshotNotSynced if is_snapshot(&self.path) => Ok(()),
-            PlantedBug::SyncErrorIgnored => {
+        match self.injected_bug {
+            InjectedBug::SnapshotNotSynced if is_snapshot(&self.path) => Ok(()),
+            InjectedBug::SyncErrorIgnored => {
                 _ = self.file.sync_data().is_ok();
                 Ok(())
             }

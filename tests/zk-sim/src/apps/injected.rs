@@ -1,8 +1,8 @@
-//! Planted bugs of the recipes.
+//! Injected bugs of the recipes.
 //!
 //! The code of the recipes stays unchanged. Their requests, replies and events are changed on the
-//! way, so that the recipes behave as if they had the bug. A world with such a bug runs only the
-//! workload of the bug.
+//! way, so that the recipes behave as if they had the bug. A simulation with such a bug runs only
+//! the workload of the bug.
 
 use bytes::Bytes;
 use zk_proto::{
@@ -14,7 +14,7 @@ use super::workloads::basic::{LOCKS_ROOT, MIRRORED_ROOT, PRESENCE_ROOT, SHARED_L
 use super::workloads::locks::{MULTI_LOCK_PATHS, WORKER_IDS_PATH};
 use super::workloads::queues::QUEUES_ROOT;
 use super::workloads::values::IDS_PATH;
-use crate::planted::PlantedBug as Bug;
+use crate::injected::InjectedBug as Bug;
 use crate::schedule::ClientIndex;
 
 /// Changes a request as a recipe with the bug would send it.

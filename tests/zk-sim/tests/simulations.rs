@@ -1,20 +1,20 @@
-//! Runs the worlds of the first seeds: no check fails, each world has enough faults, and the same
-//! seed gives the same run.
+//! Runs the simulations of the first seeds: no check fails, each simulation has enough faults, and
+//! the same seed gives the same run.
 
 use std::time::Duration;
 
 use clap::ValueEnum as _;
 use zk_sim::{
-    CoveragePoint, FaultKinds, PlantedBug, RecipeWorkload, TraceLevel, WorldOptions, WorldReport,
-    run,
+    CoveragePoint, FaultKinds, InjectedBug, RecipeWorkload, SimulationOptions, SimulationReport,
+    TraceLevel, run,
 };
 
 const FIRST_SEED_WITH_EXTENSIONS: u64 = 10_000_000_000;
 
-fn world_options(recipes: bool) -> WorldOptions {
-    WorldOptions {
+fn simulation_options(recipes: bool) -> SimulationOptions {
+    SimulationOptions {
         faults: FaultKinds::all(),
-        planted: None,
+        injected: None,
         recipes,
         workload: None,
         trace: TraceLevel::Nothing,
@@ -29,14 +29,14 @@ fn a_seed_that_runs_twice_gives_the_same_trace() {
     let with_recipes = (0..5).map(|seed| (seed, true));
     for (seed, recipes) in without_recipes.chain(with_recipes) {
         let report = run_and_check(seed, recipes);
-        let again = run(seed, world_options(recipes));
+        let again = run(seed, simulation_options(recipes));
         assert_eq!(report, again, "two runs of seed {seed} differ");
     }
 }
 
 #[test]
-fn each_workload_of_the_recipes_has_a_planted_bug() {
-    let bugs = PlantedBug::value_variants().iter();
+fn each_workload_of_the_recipes_has_an_injected_bug() {
+    let bugs = InjectedBug::value_variants().iter();
     let tested: Vec<_> = bugs
         .filter_map(|bug| Some(bug.workload_and_check()?.0))
         .collect();
@@ -57,7 +57,7 @@ fn seeds_that_failed_once_do_not_fail_again() {
     let seeds = include_str!("../seeds.txt").lines();
     for line in seeds.filter(|line| !line.starts_with('#')) {
         let (seed, found) = line.split_once(' ').unwrap();
-        let options = world_options(found.starts_with("--recipes"));
+        let options = simulation_options(found.starts_with("--recipes"));
         let report = run(seed.parse().unwrap(), options);
         assert_eq!(
             report.violation, None,
@@ -66,7 +66,7 @@ fn seeds_that_failed_once_do_not_fail_again() {
     }
 }
 
-/// The command `zk-sim` requires all states only from runs of thousands of worlds.
+/// The command `zk-sim` requires all states only from runs of thousands of simulations.
 #[test]
 fn a_hundred_seeds_violate_nothing_and_cover_snapshot_transfers_and_lost_data() {
     let mut missing = vec![
@@ -84,11 +84,11 @@ fn a_hundred_seeds_violate_nothing_and_cover_snapshot_transfers_and_lost_data() 
         let never_reached = run_and_check(seed, false).coverage.unreached_points(false);
         missing.retain(|state| never_reached.contains(state));
     }
-    assert!(missing.is_empty(), "no world reached {missing:?}");
+    assert!(missing.is_empty(), "no simulation reached {missing:?}");
 }
 
-fn run_and_check(seed: u64, recipes: bool) -> WorldReport {
-    let report = run(seed, world_options(recipes));
+fn run_and_check(seed: u64, recipes: bool) -> SimulationReport {
+    let report = run(seed, simulation_options(recipes));
     assert_eq!(report.violation, None, "seed {seed}");
     assert!(report.faults >= 10, "seed {seed}: {}", report.faults);
     let time = report.time;

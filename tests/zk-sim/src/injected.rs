@@ -1,9 +1,9 @@
-//! Bugs that can be planted in a world, to test the checks.
+//! Bugs that can be injected in a simulation, to test the checks.
 //!
 //! Apache ZooKeeper or a library of recipes had each of these bugs, or could have had it. The code
 //! of the core, the storage and the recipes stays unchanged. The simulation around it carries out
-//! the effects wrongly, or changes data on the way. Every server of the world has the bug, from the
-//! beginning.
+//! the effects wrongly, or changes data on the way. Every server of the simulation has the bug,
+//! from the beginning.
 
 use clap::ValueEnum;
 
@@ -11,7 +11,7 @@ use crate::RecipeWorkload;
 
 /// A bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum PlantedBug {
+pub enum InjectedBug {
     /// A transaction counts as flushed as soon as the disk begins to write it (ZOOKEEPER-3911,
     /// -3023, -4646).
     AckBeforeFlush,
@@ -157,9 +157,9 @@ pub enum PlantedBug {
     VoteAgainstIgnored,
 }
 
-impl PlantedBug {
-    /// Whether the bug is in the recipes and not in the servers. Only worlds with applications show
-    /// such a bug.
+impl InjectedBug {
+    /// Whether the bug is in the recipes and not in the servers. Only simulations with applications
+    /// show such a bug.
     #[must_use]
     pub const fn is_in_recipes(self) -> bool {
         self.workload_and_check().is_some()

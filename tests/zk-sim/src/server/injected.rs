@@ -1,4 +1,4 @@
-//! The bugs of [`PlantedBug`] in a server, except those of its disk and storage.
+//! The bugs of [`InjectedBug`] in a server, except those of its disk and storage.
 
 use zk_proto::quorum::{
     ClusterId, EnsembleConfig, FromLeader, FromLearner, HistoryStage, HistoryTag, PreVoteStance,
@@ -10,16 +10,16 @@ use zk_server_core::{Effect, Input, InputTime, MemberSettings, QuorumEffect, Quo
 
 use super::SimServer;
 use super::process::SimProcess;
-use crate::planted::PlantedBug;
+use crate::injected::InjectedBug;
 
 impl SimServer {
     /// The membership with which this server starts.
     pub(super) fn initial_membership(
         &self,
-        planted: Option<PlantedBug>,
+        injected: Option<InjectedBug>,
         all: EnsembleConfig,
     ) -> EnsembleConfig {
-        if planted != Some(PlantedBug::OldMembership) || self.id.0 > 2 {
+        if injected != Some(InjectedBug::OldMembership) || self.id.0 > 2 {
             return all;
         }
         let servers = all.servers().iter().filter(|(id, _)| id.0 <= 3);
@@ -29,20 +29,20 @@ impl SimServer {
 }
 
 /// Changes the facts with which a member starts.
-pub(super) fn distort_settings(planted: PlantedBug, settings: &mut MemberSettings) {
-    match planted {
-        PlantedBug::ClusterIdIgnored => {
+pub(super) fn distort_settings(injected: InjectedBug, settings: &mut MemberSettings) {
+    match injected {
+        InjectedBug::ClusterIdIgnored => {
             settings.unused_cluster_id = ClusterId(0);
             if let Some(tag) = &mut settings.history.tag {
                 *tag = HistoryTag::new(ClusterId(0), tag.stage);
             }
         }
-        PlantedBug::CorruptMemberVotes => {
+        InjectedBug::CorruptMemberVotes => {
             settings.history.is_incomplete = false;
             // The checks must find the lost writes, and not only the reads from an empty tree.
             settings.read_only_after = None;
         }
-        PlantedBug::StandaloneOverlooked => settings.awaited_server = None,
+        InjectedBug::StandaloneOverlooked => settings.awaited_server = None,
         _ => {}
     }
 }
@@ -59,10 +59,14 @@ pub(super) fn forget_reconfigs(state: &mut RecoveredState, configured: &Ensemble
 
 impl SimProcess {
     /// Changes an input on its way to the core. Returns `None` if the bug drops the input.
-    pub(super) fn distort_input(&mut self, planted: PlantedBug, mut input: Input) -> Option<Input> {
+    pub(super) fn distort_input(
+        &mut self,
+        injected: InjectedBug,
+        mut input: Input,
+    ) -> Option<Input> {
         let last = self.core.last_zxid();
-        match (planted, &mut input) {
-            (PlantedBug::WatchesRegisteredLate, Input::Requests { requests, .. }) => {
+        match (injected, &mut input) {
+            (InjectedBug::WatchesRegisteredLate, Input::Requests { requests, .. }) => {
                 for request in requests {
                     if let Ok(Request::SetWatches(watches)) = &mut request.request {
                         watches.relative_zxid = last;
@@ -70,7 +74,7 @@ impl SimProcess {
                 }
             }
             (
-                PlantedBug::TouchesForgotten,
+                InjectedBug::TouchesForgotten,
                 Input::Quorum(QuorumInput::FromLearner { packets, .. }),
             ) => {
                 for packet in packets {
@@ -80,15 +84,15 @@ impl SimProcess {
                 }
             }
             (
-                PlantedBug::ProposalForgotten | PlantedBug::InformForgotten,
+                InjectedBug::ProposalForgotten | InjectedBug::InformForgotten,
                 Input::Quorum(QuorumInput::FromLeader { packets, .. }),
             ) if !self.core.is_serving() => {
-                *packets = drop_packets(planted, std::mem::take(packets));
+                *packets = drop_packets(injected, std::mem::take(packets));
             }
             // The learner would notice these bugs by the leader's header, and take a snapshot.
             // Apache's leaders send no header.
             (
-                PlantedBug::DiffWithHole | PlantedBug::TruncForgotten,
+                InjectedBug::DiffWithHole | InjectedBug::TruncForgotten,
                 Input::Quorum(QuorumInput::FromLeader { packets, .. }),
             ) => {
                 for packet in packets {
@@ -101,7 +105,7 @@ impl SimProcess {
             }
             // An established history would make an empty member abstain.
             (
-                PlantedBug::CorruptMemberVotes,
+                InjectedBug::CorruptMemberVotes,
                 Input::Quorum(QuorumInput::Vote { notification, .. }),
             ) => {
                 let report = notification.history.as_mut();
@@ -109,8 +113,8 @@ impl SimProcess {
                     tag.stage = tag.stage.min(HistoryStage::Unreplicated);
                 }
             }
-            (PlantedBug::HeartbeatsIgnored, Input::Heartbeat { .. }) => return None,
-            (PlantedBug::ReadsNeedLeader, Input::Requests { requests, .. })
+            (InjectedBug::HeartbeatsIgnored, Input::Heartbeat { .. }) => return None,
+            (InjectedBug::ReadsNeedLeader, Input::Requests { requests, .. })
                 if !self.core.is_serving()
                     && requests
                         .iter()
@@ -119,7 +123,7 @@ impl SimProcess {
                 return None;
             }
             (
-                PlantedBug::RejoinLoadsTree,
+                InjectedBug::RejoinLoadsTree,
                 Input::Quorum(QuorumInput::FromLearner { packets, .. }),
             ) if self.core.is_serving() => {
                 for packet in packets {
@@ -129,27 +133,27 @@ impl SimProcess {
                 }
             }
             (
-                PlantedBug::PreVoteSkipped,
+                InjectedBug::PreVoteSkipped,
                 Input::Heartbeat {
                     from, heartbeat, ..
                 },
             ) if heartbeat.leader != Some(*from) => {
                 heartbeat.stance = PreVoteStance::Opposes;
             }
-            (PlantedBug::StuckLinkOverlooked, Input::Heartbeat { received_bytes, .. }) => {
+            (InjectedBug::StuckLinkOverlooked, Input::Heartbeat { received_bytes, .. }) => {
                 *received_bytes = None;
             }
             (
-                PlantedBug::CommittedWriteRepeated,
+                InjectedBug::CommittedWriteRepeated,
                 Input::Quorum(QuorumInput::FromLearner { packets, .. }),
             ) if self.has_just_begun_epoch() => {
                 let repeated = packets.iter().find(|packet| is_write(packet)).cloned();
                 packets.extend(repeated);
             }
-            (PlantedBug::DeafToVotes, Input::Quorum(QuorumInput::VoterDisconnected(_))) => {
+            (InjectedBug::DeafToVotes, Input::Quorum(QuorumInput::VoterDisconnected(_))) => {
                 self.ignores_votes = true;
             }
-            (PlantedBug::DeafToVotes, Input::Quorum(QuorumInput::Vote { .. }))
+            (InjectedBug::DeafToVotes, Input::Quorum(QuorumInput::Vote { .. }))
                 if self.ignores_votes =>
             {
                 return None;
@@ -162,16 +166,16 @@ impl SimProcess {
     /// Changes the effects of an iteration.
     pub(super) fn distort_effects(
         &mut self,
-        planted: PlantedBug,
+        injected: InjectedBug,
         now: InputTime,
         effects: &mut Vec<Effect>,
     ) {
-        match planted {
-            PlantedBug::EpochBeforeHistory => self.defer_log_writes(now, effects),
-            PlantedBug::EventAfterReply => {
+        match injected {
+            InjectedBug::EpochBeforeHistory => self.defer_log_writes(now, effects),
+            InjectedBug::EventAfterReply => {
                 effects.sort_by_key(|effect| matches!(effect, Effect::Notify { .. }));
             }
-            PlantedBug::EventTwice => {
+            InjectedBug::EventTwice => {
                 let repeated = effects.iter().filter_map(|effect| match effect {
                     Effect::Notify { conn, notification }
                         if notification.event.event == EventType::NodeChildrenChanged =>
@@ -183,10 +187,10 @@ impl SimProcess {
                 });
                 effects.extend(repeated.collect::<Vec<_>>());
             }
-            PlantedBug::SyncWithoutQuorum if self.core.pending_sync_count() > 0 => {
+            InjectedBug::SyncWithoutQuorum if self.core.pending_sync_count() > 0 => {
                 self.answer_own_pings(now, effects);
             }
-            PlantedBug::TailShown if !self.core.is_serving() => {
+            InjectedBug::TailShown if !self.core.is_serving() => {
                 for effect in effects {
                     if let Effect::Reply { header, .. } = effect
                         && header.xid == Xid::PING
@@ -197,17 +201,17 @@ impl SimProcess {
                     }
                 }
             }
-            PlantedBug::ElectionDropsEvents => {
+            InjectedBug::ElectionDropsEvents => {
                 let epoch = self.core.accepted_epoch().unwrap_or_default();
                 effects.retain(|effect| {
                     !matches!(effect, Effect::Notify { notification, .. }
                         if notification.zxid > Zxid::ZERO && notification.zxid.epoch() < epoch)
                 });
             }
-            PlantedBug::ReplacedLeaderKeepsClients if self.core.pending_sync_count() == 0 => {
+            InjectedBug::ReplacedLeaderKeepsClients if self.core.pending_sync_count() == 0 => {
                 self.answer_own_pings(now, effects)
             }
-            PlantedBug::ElectionClosesClients if self.core.leader().is_none() => {
+            InjectedBug::ElectionClosesClients if self.core.leader().is_none() => {
                 let conns: Vec<_> = self
                     .core
                     .sessions()
@@ -218,14 +222,14 @@ impl SimProcess {
                 }
                 effects.extend(self.core.drain_effects());
             }
-            PlantedBug::WarningDropped => effects.retain(|effect| {
+            InjectedBug::WarningDropped => effects.retain(|effect| {
                 !matches!(
                     effect,
                     Effect::Quorum(QuorumEffect::DisconnectingClients(_))
                 )
             }),
-            PlantedBug::RepliesSwapped => swap_replies(effects),
-            PlantedBug::ZxidOfLater => {
+            InjectedBug::RepliesSwapped => swap_replies(effects),
+            InjectedBug::ZxidOfLater => {
                 for effect in effects {
                     if let Effect::Reply { header, .. } = effect {
                         header.zxid = self.core.last_zxid();
@@ -296,7 +300,7 @@ fn needs_log(effect: &Effect) -> bool {
 }
 
 /// The packets that the bug does not drop.
-fn drop_packets(planted: PlantedBug, packets: Vec<FromLeader>) -> Vec<FromLeader> {
+fn drop_packets(injected: InjectedBug, packets: Vec<FromLeader>) -> Vec<FromLeader> {
     let commits: Vec<Zxid> = packets
         .iter()
         .filter_map(|packet| match packet {
@@ -306,9 +310,9 @@ fn drop_packets(planted: PlantedBug, packets: Vec<FromLeader>) -> Vec<FromLeader
         .collect();
     let is_kept = |packet: &FromLeader| match packet {
         FromLeader::Proposal { zxid, .. } => {
-            planted != PlantedBug::ProposalForgotten || commits.contains(zxid)
+            injected != InjectedBug::ProposalForgotten || commits.contains(zxid)
         }
-        FromLeader::Inform { .. } => planted != PlantedBug::InformForgotten,
+        FromLeader::Inform { .. } => injected != InjectedBug::InformForgotten,
         _ => true,
     };
     packets.into_iter().filter(is_kept).collect()
