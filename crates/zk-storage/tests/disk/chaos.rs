@@ -386,10 +386,10 @@ fn confirmed_changes_survive_on_randomly_failing_disks(stride: u64) {
     let seeds = SEED_COUNT / stride;
     for seed in 0..seeds {
         let outcome = std::panic::catch_unwind(|| {
-            let mut world = ChaosRun::new(seed);
-            world.run_operations(80);
-            let txns = world.confirmed.history.len();
-            (world.crashes, world.disk.failed_call_count(), txns)
+            let mut run = ChaosRun::new(seed);
+            run.run_operations(80);
+            let txns = run.confirmed.history.len();
+            (run.crashes, run.disk.failed_call_count(), txns)
         });
         let Ok(outcome) = outcome else {
             panic!("seed {seed}");
@@ -409,9 +409,9 @@ campaign!(stride 15: confirmed_changes_survive_on_randomly_failing_disks);
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let live = |seed| {
-        let mut world = ChaosRun::new(seed);
-        world.run_operations(60);
-        (world.confirmed, world.crashes, file_checksums(&world.disk))
+        let mut run = ChaosRun::new(seed);
+        run.run_operations(60);
+        (run.confirmed, run.crashes, file_checksums(&run.disk))
     };
     for seed in 1..10 {
         assert_eq!(live(seed), live(seed), "seed {seed}");

@@ -69,14 +69,14 @@ scripts! {
 
 #[track_caller]
 fn run(script: &str) {
-    let mut world = ScriptRunner::default();
+    let mut runner = ScriptRunner::default();
     let mut seen = String::new();
     for line in script.lines().filter(|line| !line.starts_with("  ")) {
         seen += line;
         seen.push('\n');
         if !line.is_empty() && !line.starts_with('#') {
-            world.run_command(line);
-            for happened in world.output_lines.drain(..) {
+            runner.run_command(line);
+            for happened in runner.output_lines.drain(..) {
                 seen += &format!("  {happened}\n");
             }
         }

@@ -96,16 +96,16 @@ proptest! {
         after in any_actions(),
         pace in proptest::collection::vec(0..6_usize, 1..20),
     ) {
-        let mut world = TreeWithModel::new();
+        let mut run = TreeWithModel::new();
         for action in &before {
-            world.apply_action(action);
+            run.apply_action(action);
         }
-        let replay = world.save_and_load(&during, &pace);
+        let replay = run.save_and_load(&during, &pace);
         for action in &after {
-            world.apply_action(action);
+            run.apply_action(action);
         }
-        let recovered = world.replay_log(replay);
-        world.model.assert_matches(&recovered.tree);
+        let recovered = run.replay_log(replay);
+        run.model.assert_matches(&recovered.tree);
         prop_assert_eq!(recovered.nodes_without_acl, 0);
         prop_assert_eq!(recovered.first_digest_mismatch, None);
     }
