@@ -74,7 +74,7 @@ impl Drop for DebianSystem {
     }
 }
 
-/// A workstation that logs in to the machines `zk1` to `zk4` as root.
+/// A workstation that authenticates to the machines `zk1` to `zk4` as root.
 struct DebianNetwork {
     name: String,
     /// The workstation comes first.

@@ -114,7 +114,7 @@ sasl:
   servers: none
   # A secret with jaas.conf, which appears in /sasl. Clients need its section Server, and servers
   # its sections QuorumServer and QuorumLearner. With `clients: require`, the pods of the servers
-  # log in with its section Client. The backup job and the test then use jaas.conf of a second
+  # authenticate with its section Client. The backup job and the test then use jaas.conf of a second
   # secret, which has the same name with the suffix -client.
   existingSecret: ""
 

@@ -141,15 +141,15 @@ async fn a_member_without_a_connection_stops_before_another_begins() {
     let server = start_server_on_real_clock().await;
     let ProxiedClient { zk, proxy: _proxy } = ProxiedClient::connect(&server).await;
     let client = ProxiedClient::connect_with_timeout(&server, SHORT_SESSION_TIMEOUT).await;
-    let mut cut_off = partitioner(&client.zk).join("host-1");
-    let of_cut_off = take_partitions(&mut cut_off, 6).await;
+    let mut isolated = partitioner(&client.zk).join("host-1");
+    let of_isolated = take_partitions(&mut isolated, 6).await;
     let mut other = partitioner(&zk).join("host-2");
     let _silence = client.isolate();
     skip_time(SHORT_SESSION_TIMEOUT);
     client.expire_session(&server).await;
     for _ in 0..6 {
         let partition = next_partition(&mut other).await;
-        assert!(!of_cut_off.get(partition.item()).unwrap().is_held());
+        assert!(!of_isolated.get(partition.item()).unwrap().is_held());
     }
 }
 

@@ -1,4 +1,4 @@
-//! A lock has only one holder, even while a part of the ensemble is cut off. A member without its
+//! A lock has only one holder, even while a part of the ensemble is isolated. A member without its
 //! leader answers the holder's pings for a while. Meanwhile the leader ends the session.
 //!
 //! A holder keeps its lock while our servers replace a silent leader.
@@ -58,7 +58,7 @@ pub(crate) fn check_partitioned_holder_stops_first(kind: ServerKind) {
 }
 
 #[test]
-fn a_holder_stops_in_time_when_our_member_is_cut_off() {
+fn a_holder_stops_in_time_when_our_member_is_isolated() {
     check_partitioned_holder_stops_first(ServerKind::Ours);
 }
 
@@ -68,7 +68,7 @@ fn every_holder_keeps_its_lock_when_the_leader_is_frozen() {
 }
 
 #[test]
-fn every_holder_keeps_its_lock_when_the_leader_is_cut_off() {
+fn every_holder_keeps_its_lock_when_the_leader_is_isolated() {
     check_holders_keep_their_locks(|ensemble, leader| {
         let others = ensemble.other_sids(leader);
         ensemble.links().partition(&[leader], &others);

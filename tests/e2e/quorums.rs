@@ -86,7 +86,7 @@ fn a_leader_that_does_not_serve_refuses_clients() {
 /// A leader that receives nothing from the other members does not know yet that another one may
 /// lead.
 #[test]
-fn a_leader_that_is_cut_off_does_not_answer_a_sync() {
+fn a_leader_that_is_isolated_does_not_answer_a_sync() {
     let settings = EnsembleSettings::new(&[Ours; 3]).with_faulty_links();
     let mut ensemble = Ensemble::start(&settings);
     let leader = ensemble.wait_until_all_serve(WAIT_MAX);

@@ -89,7 +89,7 @@ fn assert_session_expired(
     client.wait_for_close().expect(why);
 }
 
-/// One member is cut off, while the others have a quorum.
+/// One member is isolated, while the others have a quorum.
 #[test]
 fn a_client_of_a_read_only_member_finds_one_that_accepts_writes() {
     let mut ensemble = Ensemble::start(&settings(Ours).with_faulty_links());
@@ -330,14 +330,14 @@ fn check_refused_clients(address: SocketAddr, global: &ConnectRequest) {
 fn check_resume_and_close(address: SocketAddr, client: &RawClient) {
     let again = connect(address, &resume_handshake(client)).unwrap();
     assert_eq!(again.session(), client.session());
-    let stranger = ConnectRequest {
+    let attacker = ConnectRequest {
         password: Bytes::from_static(&[7; PASSWORD_BYTES]),
         ..resume_handshake(client)
     };
-    assert_session_expired(address, &stranger, true, "the password is wrong");
+    assert_session_expired(address, &attacker, true, "the password is wrong");
     let unknown = ConnectRequest {
         session_id: SessionId(0x0900_0000_0000_0001),
-        ..stranger
+        ..attacker
     };
     assert_session_expired(address, &unknown, true, "the session is unknown");
     let mut second = connect(address, &read_only_handshake()).unwrap();

@@ -91,13 +91,13 @@ fn a_new_ensemble_is_secured_and_its_certificates_are_renewed() {
     let shed = r#"curl --fail -K admin.curl -d '{"percentage": 0}' https://zk1:8080/commands/shed"#;
     page.run(shed, &mut ensemble);
     assert!(TcpStream::connect(ensemble.address(1)).is_err());
-    for stranger in [
+    for attacker in [
         "unset ZK_SASL_USER; zk ls /",
         "unset ZK_TLS_CERT ZK_TLS_KEY; zk ls /",
         "curl --cacert ca.pem https://zk1:8080/commands/ruok",
     ] {
-        let output = page.try_run(stranger, &mut ensemble);
-        assert!(!output.status.success(), "{stranger}");
+        let output = page.try_run(attacker, &mut ensemble);
+        assert!(!output.status.success(), "{attacker}");
     }
 
     page.follow("Renew a certificate", &mut ensemble);
@@ -144,12 +144,12 @@ fn a_reconfig_closes_the_plain_port_and_its_connections() {
         ensemble.wait_until_serving(&[1, 2, 3], WAIT_MAX);
     }
     assert_secured(&mut page, &mut ensemble);
-    let strangers = [1, 2, 3].map(|sid| (sid, connect(ensemble.address(sid))));
+    let attackers = [1, 2, 3].map(|sid| (sid, connect(ensemble.address(sid))));
     page.follow("Close the plain port", &mut ensemble);
-    for (sid, mut stranger) in strangers {
+    for (sid, mut attacker) in attackers {
         let has_closed = || ensemble.output(sid).contains("closed a client port");
         wait_for_value("a closed port", &true, has_closed);
-        assert!(stranger.call(get_data("/")).is_err());
+        assert!(attacker.call(get_data("/")).is_err());
         assert!(TcpStream::connect(ensemble.address(sid)).is_err());
     }
     page.run("zk create /after", &mut ensemble);
@@ -181,9 +181,9 @@ fn a_narrower_address_closes_only_the_connections_to_other_addresses() {
     };
     listen_on("0.0.0.0", 1);
     let mut client = connect((own, port).into());
-    let mut stranger = connect(([127, 0, 0, 2], port).into());
+    let mut attacker = connect(([127, 0, 0, 2], port).into());
     listen_on("zk1", 2);
-    assert!(stranger.call(get_data("/")).is_err());
+    assert!(attacker.call(get_data("/")).is_err());
     assert!(client.call(get_data("/")).is_ok());
 }
 

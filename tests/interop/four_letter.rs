@@ -100,8 +100,8 @@ impl ServerUnderTest {
         };
         let mut again = resume(session.session_id, &session.password).without_pings();
         again.call(get_data_request("/a", true)).unwrap();
-        let stranger = resume(SessionId(4711), &Bytes::from_static(&[0; PASSWORD_BYTES]));
-        stranger.wait_for_close().unwrap();
+        let attacker = resume(SessionId(4711), &Bytes::from_static(&[0; PASSWORD_BYTES]));
+        attacker.wait_for_close().unwrap();
         let mut gone = open_session();
         gone.call(Request::CloseSession).unwrap();
         gone.wait_for_close().unwrap();

@@ -96,7 +96,7 @@ fn an_ensemble_of_apache_recovers_from_every_fault_of_the_harness() {
         load.wait_for_writes(50, WAIT_MAX);
         ensemble.links().heal();
     });
-    bench.run_round("a follower is cut off", |ensemble, load| {
+    bench.run_round("a follower is isolated", |ensemble, load| {
         let leader = ensemble.wait_until_all_serve(WAIT_MAX);
         let follower = ensemble.other_sids(leader).first().copied().unwrap();
         ensemble

@@ -29,7 +29,7 @@ async fn a_client_continues_after_apache_has_lost_its_data() {
 }
 
 #[test]
-fn a_holder_stops_in_time_when_apaches_member_is_cut_off() {
+fn a_holder_stops_in_time_when_apaches_member_is_isolated() {
     leases::check_partitioned_holder_stops_first(Apache);
 }
 

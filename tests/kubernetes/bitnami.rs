@@ -40,8 +40,8 @@ fn an_ensemble_with_tls_users_log_volumes_and_other_ids_moves_here_and_back() {
     for heading in ["Switch a release", "Go back", "Switch a release"] {
         let pause = client.write_during(|| guide.follow(heading));
         println!("| {heading} | {:.1} s |", pause.as_secs_f64());
-        let stranger = "exec client -- env -u CLIENT_JVMFLAGS zk create /written/stranger";
-        let refusal = namespace.command("kubectl", stranger).output().unwrap();
+        let attacker = "exec client -- env -u CLIENT_JVMFLAGS zk create /written/attacker";
+        let refusal = namespace.command("kubectl", attacker).output().unwrap();
         let refusal = String::from_utf8(refusal.stderr).unwrap();
         assert!(refusal.contains("Insufficient permission"), "{refusal}");
     }

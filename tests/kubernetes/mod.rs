@@ -163,9 +163,9 @@ fn check_action(client: &WritingClient<'_>, name: &str, action: impl FnOnce()) {
 fn assert_report_has_no_members(namespace: &TestNamespace) {
     // The caller cannot probe which ids are members.
     for id in [2, 4, 101] {
-        let mut stranger = namespace.command("kubectl", "exec zookeeper-0 -- bash -c");
-        stranger.arg(format!("echo {id} | nc -w 10 127.0.0.1 2889"));
-        let report = run_program(&mut stranger, "").0;
+        let mut attacker = namespace.command("kubectl", "exec zookeeper-0 -- bash -c");
+        attacker.arg(format!("echo {id} | nc -w 10 127.0.0.1 2889"));
+        let report = run_program(&mut attacker, "").0;
         assert_eq!(report.trim_end(), "id 1\nunresolved\nserving");
     }
 }

@@ -30,7 +30,7 @@ async fn the_application_chooses_the_crypto_provider() {
     let builder = ClientBuilder::from_config(config);
 
     let with_rustls = builder.clone().rustls_config(build_rustls_config(&files));
-    assert_shows_certificate(with_rustls.clone()).await;
+    assert_presents_certificate(with_rustls.clone()).await;
     let error = with_rustls.tls(files.clone()).connect().await.unwrap_err();
     assert!(error.to_string().contains("set only one of"), "{error}");
 
@@ -39,7 +39,7 @@ async fn the_application_chooses_the_crypto_provider() {
     assert!(matches!(error.kind(), ErrorKind::InvalidCredentials(_)));
     assert!(error.to_string().contains("install_default"), "{error}");
     ring::default_provider().install_default().unwrap();
-    assert_shows_certificate(with_files).await;
+    assert_presents_certificate(with_files).await;
 }
 
 fn build_rustls_config(files: &TlsConfig) -> rustls::ClientConfig {
@@ -59,7 +59,7 @@ fn build_rustls_config(files: &TlsConfig) -> rustls::ClientConfig {
         .unwrap()
 }
 
-async fn assert_shows_certificate(builder: ClientBuilder) {
+async fn assert_presents_certificate(builder: ClientBuilder) {
     let zk = builder.connect().await.unwrap();
     let identities = zk.who_am_i().await.unwrap();
     assert!(identities.iter().any(|identity| identity.id == "CN=client"));

@@ -194,7 +194,7 @@ async fn dump_ignores_the_header_of_a_proxy_and_its_refusal_names_the_whitelist(
     }
 }
 
-/// `zk-server check` must report exactly what a stranger gets.
+/// `zk-server check` must report exactly what an unauthenticated client gets.
 fn assert_report_of_admin_port(config: &Config, granted: &[&str]) {
     let report = describe_access(config).join("\n");
     let mut ports = report.split("access to ");
@@ -364,7 +364,7 @@ impl Caller<'_> {
     fn login(&self) -> String {
         let mut users = ["super", "root"].into_iter();
         let user = users.find(|user| self.credentials.contains(user));
-        format!("{}:test", user.unwrap_or("stranger"))
+        format!("{}:test", user.unwrap_or("attacker"))
     }
 }
 

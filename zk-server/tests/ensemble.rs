@@ -153,11 +153,11 @@ async fn flood_election_port_then_join(first_bytes: impl Fn(i64) -> Vec<u8>) {
         config.quorum.election_connect_timeout = 10 * WAIT_MAX;
     })
     .await;
-    let mut strangers = Vec::new();
+    let mut attackers = Vec::new();
     for id in 1_000..2_100 {
-        let mut stranger = open_connection(ensemble[1].election_address()).await;
-        stranger.send_bytes(&first_bytes(id)).await.unwrap();
-        strangers.push(stranger);
+        let mut attacker = open_connection(ensemble[1].election_address()).await;
+        attacker.send_bytes(&first_bytes(id)).await.unwrap();
+        attackers.push(attacker);
     }
     ensemble.member(2).start().await.unwrap();
     ensemble.leader().await.unwrap();
@@ -185,9 +185,9 @@ async fn a_follower_can_connect_to_a_leader_with_many_silent_connections() {
     })
     .await;
     let leader = ensemble.leader().await.unwrap();
-    let mut strangers = Vec::new();
+    let mut attackers = Vec::new();
     for _ in 0..1_100 {
-        strangers.push(open_connection(ensemble[leader].quorum_address()).await);
+        attackers.push(open_connection(ensemble[leader].quorum_address()).await);
     }
     ensemble.member(1).start().await.unwrap();
     ensemble.leader().await.unwrap();
@@ -228,8 +228,8 @@ async fn only_member_addresses_rejects_connections_from_other_addresses() {
     for port in [ensemble[1].quorum_address(), ensemble[1].election_address()] {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.2:0".parse().unwrap()).unwrap();
-        let mut stranger = socket.connect(port).await.unwrap();
-        let read = timeout(WAIT_MAX, stranger.read(&mut [0])).await;
+        let mut attacker = socket.connect(port).await.unwrap();
+        let read = timeout(WAIT_MAX, attacker.read(&mut [0])).await;
         assert_eq!(read.unwrap().unwrap(), 0, "the connection is closed");
     }
     stop_ensemble(ensemble).await;

@@ -279,9 +279,9 @@ async fn a_sasl_login_gives_an_identity_on_every_connection() {
     let bob = login("bob", "secret").connect().await.unwrap();
     let acl = [Acl::new(Perms::ALL, Id::new("auth", ""))];
     bob.create("/own", "").acl(acl).ephemeral().await.unwrap();
-    let stranger = client(port).connect().await.unwrap();
+    let attacker = client(port).connect().await.unwrap();
     assert_eq!(
-        stranger.get("/own").await.unwrap_err().kind().code(),
+        attacker.get("/own").await.unwrap_err().kind().code(),
         ErrorCode::NO_AUTH
     );
     let admin = login("admin", "secret").connect().await.unwrap();
@@ -320,8 +320,8 @@ async fn a_server_that_requires_sasl_serves_nobody_else() {
     let (_dir, server, port) = start(&lines).await;
     let login = ClientLogin::digest_md5("bob", "secret");
     assert_eq!(identities(client(port).sasl(login)).await, ["sasl:bob"]);
-    let stranger = client(port).auth("digest", "a:b").connect().await.unwrap();
-    let code = stranger.get("/").await.unwrap_err().kind().code();
+    let attacker = client(port).auth("digest", "a:b").connect().await.unwrap();
+    let code = attacker.get("/").await.unwrap_err().kind().code();
     assert_eq!(code, ErrorCode::SESSION_CLOSED_REQUIRE_SASL_AUTH);
     let admin = server.admin_addr().unwrap();
     let answer = http_get(admin, None, "/commands/snapshot", "Authorization: ip").await;
@@ -459,7 +459,7 @@ async fn the_http_ports_speak_https() {
 }
 
 /// Claims to be the voter 3 on both ports of member 1. A server would keep such connections open.
-async fn assert_stranger_is_refused(ensemble: &Ensemble, tls: Option<TlsConfig>) {
+async fn assert_attacker_is_refused(ensemble: &Ensemble, tls: Option<TlsConfig>) {
     let (accepted, info) = (Zxid::ZERO, None);
     let learner = FromLearner::FollowerInfo { accepted, info }.to_bytes();
     let mut voter = bytes::BytesMut::new();
@@ -495,14 +495,14 @@ async fn quorum_tls_refuses_every_certificate_that_names_no_member() {
         config.quorum.always_sends_state = true;
     };
     let ensemble = Ensemble::builder(3).settings(change).start().await.unwrap();
-    assert_stranger_is_refused(&ensemble, None).await;
+    assert_attacker_is_refused(&ensemble, None).await;
     for key_store in [
         None,
         Some("client.pem"),
         Some("other-name.pem"),
         Some("by-other-ca.pem"),
     ] {
-        assert_stranger_is_refused(&ensemble, Some(tls(key_store))).await;
+        assert_attacker_is_refused(&ensemble, Some(tls(key_store))).await;
     }
     ensemble
         .client()
@@ -555,7 +555,7 @@ async fn an_ensemble_forms_with_each_variant_of_quorum_tls() {
 }
 
 #[tokio::test]
-async fn quorum_sasl_refuses_strangers_and_the_users_of_the_client_port() {
+async fn quorum_sasl_refuses_attackers_and_the_users_of_the_client_port() {
     let mut ensemble = Ensemble::builder(3).secured().build().await.unwrap();
     for id in ensemble.ids() {
         let config = ensemble.member(id).config_mut();
@@ -572,7 +572,7 @@ async fn quorum_sasl_refuses_strangers_and_the_users_of_the_client_port() {
         .create("/a", "")
         .await
         .unwrap();
-    assert_stranger_is_refused(&ensemble, None).await;
+    assert_attacker_is_refused(&ensemble, None).await;
     assert!(!ensemble[3].server().status().is_serving);
 }
 
@@ -600,13 +600,13 @@ async fn a_secured_ensemble_keeps_sessions_and_acls_when_its_leader_dies() {
             .connect()
             .await
             .unwrap();
-        let stranger = client(ensemble[id].server().local_addr())
+        let attacker = client(ensemble[id].server().local_addr())
             .connect()
             .await
             .unwrap();
         for path in ["/x509", "/sasl"] {
             owner.set(path, "1").await.unwrap();
-            let refused = stranger.set(path, "2").await.unwrap_err();
+            let refused = attacker.set(path, "2").await.unwrap_err();
             assert_eq!(refused.kind().code(), ErrorCode::NO_AUTH);
         }
     }

@@ -1,4 +1,5 @@
-//! Strangers who occupy connections, logins or memory on a port do not lock others out.
+//! Unauthenticated clients that occupy connections, logins or memory on a port do not lock others
+//! out.
 
 use std::net::SocketAddr;
 use std::num::{NonZeroU32, NonZeroUsize};
@@ -19,7 +20,7 @@ use crate::common::{
 
 /// The last byte of an address 127.0.0.x.
 const OPERATOR: u8 = 1;
-const STRANGER: u8 = 7;
+const ATTACKER: u8 = 7;
 const BUDGET_BYTES: usize = 64 << 20;
 
 fn enable_http(config: &mut Config) {
@@ -106,7 +107,7 @@ async fn http_ports_answer_beside_more_silent_connections_than_they_have_slots()
         let mut oldest = send_from(OPERATOR, port, "").await;
         let mut crowd = Vec::new();
         for text in unfinished.iter().cycle().take(400) {
-            crowd.push(send_from(STRANGER, port, text).await);
+            crowd.push(send_from(ATTACKER, port, text).await);
         }
         assert_eq!(read_answer(crowd.remove(0)).await, "");
         oldest.write_all(request.as_bytes()).await.unwrap();
@@ -130,17 +131,17 @@ async fn an_address_that_fills_the_server_shares_its_connections_with_another_on
     let port = server.local_addr();
     let mut crowd = Vec::new();
     for _ in 0..10 {
-        crowd.push(open_session_from(STRANGER, port).await.unwrap());
+        crowd.push(open_session_from(ATTACKER, port).await.unwrap());
     }
     let mut others = Vec::new();
     for _ in 0..5 {
         let socket = send_from(OPERATOR, port, "").await;
         crowd.pop().unwrap().wait_for_close().await.unwrap();
-        // The stranger returns before the newcomer has sent its handshake.
-        assert!(open_session_from(STRANGER, port).await.is_err());
+        // The attacker returns before the newcomer has sent its handshake.
+        assert!(open_session_from(ATTACKER, port).await.is_err());
         others.push(AsyncRawClient::connect_on(socket).await.unwrap());
     }
-    for host in [OPERATOR, STRANGER] {
+    for host in [OPERATOR, ATTACKER] {
         assert!(open_session_from(host, port).await.is_err());
     }
     for client in crowd.iter_mut().chain(&mut others) {
@@ -158,7 +159,7 @@ async fn small_connections_of_one_address_do_not_evict_a_larger_client_of_anothe
     watch_long_paths(&mut application).await;
     let mut crowd = Vec::new();
     for member in 0..40 {
-        let client = open_session_from(STRANGER, server.local_addr()).await;
+        let client = open_session_from(ATTACKER, server.local_addr()).await;
         let mut client = client.unwrap();
         for number in 0..10 {
             let path = format!("/{member}-{number}{}", "x".repeat(60_000));
@@ -178,7 +179,7 @@ async fn small_connections_of_one_address_do_not_evict_a_larger_client_of_anothe
 
 #[tokio::test]
 async fn a_connection_without_a_session_makes_room_for_a_client_and_a_session_does_not() {
-    for (host, per_address, total) in [(OPERATOR, 3, 0), (STRANGER, 0, 3)] {
+    for (host, per_address, total) in [(OPERATOR, 3, 0), (ATTACKER, 0, 3)] {
         let (_dir, server, mut first) = start_with_session(|config| {
             enable_http(config);
             config.limits.connections_per_address_max = NonZeroU32::new(per_address);
@@ -259,7 +260,7 @@ async fn a_list_above_the_budget_is_refused() {
 }
 
 /// Returns the cookie.
-async fn log_in(server: &RunningServer, host: u8, cookie: &str) -> String {
+async fn authenticate(server: &RunningServer, host: u8, cookie: &str) -> String {
     let login = request(
         "POST /console/api/login",
         cookie,
@@ -271,17 +272,17 @@ async fn log_in(server: &RunningServer, host: u8, cookie: &str) -> String {
 }
 
 #[tokio::test]
-async fn logins_of_strangers_displace_each_other() {
+async fn logins_of_attackers_displace_each_other() {
     let (_dir, server) = start_temp_server(enable_http).await;
     let has_sessions = async |count| read_metric(&server, "global_sessions").await == count;
     let mut cookie = String::new();
     for _ in 0..3 {
-        cookie = log_in(&server, OPERATOR, &cookie).await;
+        cookie = authenticate(&server, OPERATOR, &cookie).await;
     }
     wait_until("one session per browser", async || has_sessions(1).await).await;
     for (hosts, logins, sessions) in [(2..3, 66, 1 + 16), (3..8, 16, 64)] {
         for host in hosts.flat_map(|host| vec![host; logins]) {
-            log_in(&server, host, "").await;
+            authenticate(&server, host, "").await;
         }
         wait_until("displaced sessions end", async || {
             has_sessions(sessions).await
@@ -334,9 +335,9 @@ async fn the_console_is_writable_only_on_loopback_unless_it_is_configured() {
     use ListenAddress::{AnyIpv4, Loopback};
     for (mode, address, host, read, write) in [
         (None, Loopback, OPERATOR, "200 OK", "200 OK"),
-        (None, Loopback, STRANGER, "200 OK", "is read-only"),
+        (None, Loopback, ATTACKER, "200 OK", "is read-only"),
         (None, AnyIpv4, OPERATOR, "200 OK", "is read-only"),
-        (Some(Writable), AnyIpv4, STRANGER, "200 OK", "200 OK"),
+        (Some(Writable), AnyIpv4, ATTACKER, "200 OK", "200 OK"),
         (Some(ReadOnly), Loopback, OPERATOR, "200 OK", "is read-only"),
         (Some(Off), Loopback, OPERATOR, "404 Not", "404 Not"),
     ] {

@@ -41,11 +41,11 @@ pub(crate) struct GlobalOptions {
         value_name = "D"
     )]
     pub(crate) timeout: Duration,
-    /// Log in with this identity, such as digest:user:password. Can be repeated. Other users of
-    /// this machine can read it, so prefer --auth-file or the variable ZK_AUTH
+    /// Authenticate with this identity, such as digest:user:password. Can be repeated. Other users
+    /// of this machine can read it, so prefer --auth-file or the variable ZK_AUTH
     #[arg(long, value_parser = parse_auth, value_name = "SCHEME:AUTH")]
     pub(crate) auth: Vec<(String, String)>,
-    /// Log in with the identities in this file, one SCHEME:AUTH per line
+    /// Authenticate with the identities in this file, one SCHEME:AUTH per line
     #[arg(long, global = true, env = "ZK_AUTH_FILE", value_name = "FILE")]
     pub(crate) auth_file: Option<PathBuf>,
     /// Where recipes keep their markers, if you may not create /.zk-markers
@@ -116,7 +116,7 @@ impl GlobalOptions {
     pub(crate) fn check_tls_for_login(&self) -> Result<(), CliError> {
         let properties = self.client_properties()?;
         if properties.suggests_tls() && !self.security.uses_tls() {
-            let text = "refusing to log in without TLS, because there are TLS settings: set \
+            let text = "refusing to authenticate without TLS, because there are TLS settings: set \
                         zookeeper.client.secure to true or false";
             return Err(CliError::Usage(text.to_owned()));
         }

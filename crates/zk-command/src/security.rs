@@ -26,7 +26,7 @@ pub(crate) struct SecurityOptions {
     /// Trust only the CAs in this file: PEM, PKCS12 or JKS
     #[arg(long, global = true, env = "ZK_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
-    /// Show the certificate in this file. ZK_TLS_PASSWORD has the password of all files
+    /// Present the certificate in this file. ZK_TLS_PASSWORD has the password of all files
     #[arg(long, global = true, env = "ZK_TLS_CERT", value_name = "FILE")]
     tls_cert: Option<PathBuf>,
     /// The private key, if it is not in the file of the certificate
@@ -35,13 +35,13 @@ pub(crate) struct SecurityOptions {
     /// Expect this name in the certificates of the servers, instead of their hosts
     #[arg(long, global = true, value_name = "NAME")]
     tls_server_name: Option<String>,
-    /// Log in with DIGEST-MD5. ZK_SASL_PASSWORD has the password
+    /// Authenticate with DIGEST-MD5. ZK_SASL_PASSWORD has the password
     #[arg(long, global = true, env = "ZK_SASL_USER", value_name = "USER")]
     sasl_user: Option<String>,
-    /// Log in with the tickets of kinit
+    /// Authenticate with the tickets of kinit
     #[arg(long, global = true, conflicts_with = "sasl_user")]
     kerberos: bool,
-    /// Log in as the section Client of this JAAS file describes
+    /// Authenticate as the section Client of this JAAS file describes
     #[arg(long, global = true, conflicts_with_all = ["sasl_user", "kerberos"], value_name = "FILE")]
     jaas: Option<PathBuf>,
 }

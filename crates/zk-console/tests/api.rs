@@ -240,7 +240,7 @@ async fn a_search_finds_every_name_over_many_chunks() {
 #[tokio::test]
 async fn a_login_gives_the_rights_of_its_user_and_no_others() {
     let (zk, mut alice) = start_console().await;
-    let mut stranger = Browser::new(alice.router.clone());
+    let mut attacker = Browser::new(alice.router.clone());
     zk.add_auth("digest", "alice:secret").await.unwrap();
     let own = Acl::new(Perms::ALL, Id::new("auth", ""));
     zk.create("/hers", "42").acl([own]).await.unwrap();
@@ -251,8 +251,8 @@ async fn a_login_gives_the_rights_of_its_user_and_no_others() {
     let child = json!({ "path": "/hers/child", "data": "" });
     assert_eq!(alice.post("create", child).await.0, StatusCode::OK);
     // A child gets the ACL of its parent.
-    stranger.assert_forbidden("node?path=/hers").await;
-    stranger.assert_forbidden("node?path=/hers/child").await;
+    attacker.assert_forbidden("node?path=/hers").await;
+    attacker.assert_forbidden("node?path=/hers/child").await;
     alice.post("logout", Value::Null).await;
     alice.assert_forbidden("node?path=/hers").await;
 }
@@ -260,7 +260,7 @@ async fn a_login_gives_the_rights_of_its_user_and_no_others() {
 #[tokio::test]
 async fn an_acl_changes_only_for_a_user_with_admin_rights() {
     let (zk, mut alice) = start_console().await;
-    let mut stranger = Browser::new(alice.router.clone());
+    let mut attacker = Browser::new(alice.router.clone());
     zk.create("/hers", "42").await.unwrap();
     alice.log_in_as_alice().await;
     let own = json!({ "scheme": "auth", "id": "", "perms": ["read", "admin"] });
@@ -271,7 +271,7 @@ async fn an_acl_changes_only_for_a_user_with_admin_rights() {
     assert_eq!(acl[0]["perms"], json!(["read", "admin"]));
     let everybody = json!({ "scheme": "world", "id": "anyone", "perms": ["read"] });
     let theirs = json!({ "path": "/hers", "acl": [everybody], "version": 1 });
-    let (status, _) = stranger.post("set_acl", theirs).await;
+    let (status, _) = attacker.post("set_acl", theirs).await;
     assert_eq!(status, StatusCode::FORBIDDEN);
     // Somebody else has changed the ACL since version 0.
     let (status, _) = alice.post("set_acl", change(0)).await;

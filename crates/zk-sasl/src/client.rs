@@ -1,4 +1,4 @@
-//! The side that logs in.
+//! The side that authenticates.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use crate::digest_md5::DigestClient;
 use crate::kerberos::KerberosClient;
 use crate::{SaslError, SaslService};
 
-/// The credentials with which a client or a server logs in. `Debug` hides the password.
+/// The credentials with which a client or a server authenticates. `Debug` hides the password.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "mechanism", rename_all = "kebab-case", deny_unknown_fields)]
 #[non_exhaustive]

@@ -91,7 +91,7 @@ impl JaasFile {
         Ok(Some(ServerLogin::digest_md5(users)))
     }
 
-    /// The credentials with which to log in. `None` if there is no such section.
+    /// The credentials with which to authenticate. `None` if there is no such section.
     ///
     /// # Errors
     /// If the section has neither a `Krb5LoginModule`, nor a user and a password.

@@ -219,7 +219,7 @@ fn list_other_members(named: &[ServerSurvey], uses_tls: bool) -> Vec<SurveyTarge
     let has_address = |member: &SurveyTarget, server: &ServerSurvey| {
         !member.is_ambiguous && member.address == server.target.address
     };
-    let strangers: Vec<_> = named
+    let attackers: Vec<_> = named
         .iter()
         .filter(|server| server.identity.is_err())
         .filter(|server| server.mode() != Some(ServerMode::Standalone))
@@ -228,8 +228,8 @@ fn list_other_members(named: &[ServerSurvey], uses_tls: bool) -> Vec<SurveyTarge
     members.retain(|member| !named.iter().any(|server| has_address(member, server)));
     let is_named = |member: &SurveyTarget| named.iter().any(|server| server.id() == member.id);
     let missing = members.iter().filter(|member| !is_named(member)).count();
-    let may_be_complete = missing <= strangers.len() && !has_unrelated_memberships(named);
-    if may_be_complete || strangers.iter().any(|server| server.accepts_writes()) {
+    let may_be_complete = missing <= attackers.len() && !has_unrelated_memberships(named);
+    if may_be_complete || attackers.iter().any(|server| server.accepts_writes()) {
         return Vec::new();
     }
     members.truncate(DISCOVERED_MEMBERS_MAX);

@@ -148,8 +148,8 @@ mod tests {
                 UnknownReason::NotInWhitelist("wchc".to_owned()),
             ),
             (
-                "wchc is not executed because clients must log in.\n",
-                UnknownReason::Refused("clients must log in.".to_owned()),
+                "wchc is not executed because clients must authenticate.\n",
+                UnknownReason::Refused("clients must authenticate.".to_owned()),
             ),
             (NOT_SERVING_ANSWER, UnknownReason::NotServing),
             ("The answer is too large\n", UnknownReason::TooLong),

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct TlsConfig {
-    /// The own keys and certificates. A client without them shows no certificate.
+    /// The own keys and certificates. A client without them presents no certificate.
     pub key_store: Option<StoreFile>,
     /// The trusted CAs and certificates. Without it, a client trusts the CAs of the system, and a
     /// server trusts no client.

@@ -44,7 +44,7 @@ pub fn explain(error: io::Error) -> io::Error {
         }
         Some(Error::AlertReceived(alert)) => describe_alert(*alert),
         Some(Error::NoCertificatesPresented) => {
-            format!("the peer has shown no certificate{PROVIDER_ADVICE}")
+            format!("the peer has presented no certificate{PROVIDER_ADVICE}")
         }
         Some(Error::InvalidMessage(_)) => "the peer does not speak TLS on this port".to_owned(),
         Some(Error::PeerIncompatible(detail)) => {

@@ -83,7 +83,7 @@ fn a_certificate_with_bytes_behind_its_signature_is_refused() {
     assert_result(verify(longer.into()), "is malformed", "");
 }
 
-/// A stranger chooses the names and the constraints, and comparing them can take seconds.
+/// An attacker chooses the names and the constraints, and comparing them can take seconds.
 #[test]
 fn the_constraints_of_an_untrusted_ca_are_never_compared() {
     let excluded = value(0xa1, &sequence(&[&value(0xa4, &name("a"))]));
@@ -91,8 +91,8 @@ fn the_constraints_of_an_untrusted_ca_are_never_compared() {
         is_ca(),
         extension(NAME_CONSTRAINTS, &sequence(&[&excluded])),
     ];
-    let ca = forge(&name("stranger"), &name("nobody"), &extensions.concat());
-    let leaf = forge(&name("a"), &name("stranger"), &[]);
+    let ca = forge(&name("attacker"), &name("nobody"), &extensions.concat());
+    let leaf = forge(&name("a"), &name("attacker"), &[]);
     let result = load(config("server")).verify_client(&[leaf, ca]);
     assert_result(result, "has an unknown CA", "");
 }

@@ -59,7 +59,7 @@ proptest! {
     }
 
     #[test]
-    fn a_changed_store_trusts_no_stranger(name in select(STORES), edits in edits()) {
+    fn a_changed_store_trusts_no_attacker(name in select(STORES), edits in edits()) {
         let file = NamedTempFile::new()?;
         fs::write(&file, apply(read(name), edits))?;
         let mut changed = store(name);

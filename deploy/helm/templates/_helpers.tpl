@@ -120,7 +120,7 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
-{{- /* The variables with which zk logs in. */ -}}
+{{- /* The variables with which zk authenticates. */ -}}
 {{- define "zk-server.loginEnv" -}}
 {{- with .Values.superUser.existingSecret }}
 - name: SUPER_PASSWORD

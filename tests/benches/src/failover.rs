@@ -24,7 +24,7 @@ enum Product {
 enum LeaderFault {
     Killed,
     Frozen,
-    CutOff,
+    Isolated,
 }
 
 pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults) {
@@ -54,7 +54,7 @@ fn measure_faults(
     for (key, fault) in [
         ("killed_ms", LeaderFault::Killed),
         ("frozen_ms", LeaderFault::Frozen),
-        ("cut_off_ms", LeaderFault::CutOff),
+        ("isolated_ms", LeaderFault::Isolated),
     ] {
         let mut gaps = Vec::new();
         for _ in 0..options.scale_count(3) {
@@ -124,7 +124,7 @@ impl LeaderFault {
         match self {
             Self::Killed => ensemble.kill(leader),
             Self::Frozen => ensemble.pause(leader),
-            Self::CutOff => filter.cut_off(ensemble, leader)?,
+            Self::Isolated => filter.isolate(ensemble, leader)?,
         }
         Ok(failed_at)
     }
@@ -133,7 +133,7 @@ impl LeaderFault {
         match self {
             Self::Killed => ensemble.spawn(leader),
             Self::Frozen => ensemble.resume(leader),
-            Self::CutOff => filter.heal()?,
+            Self::Isolated => filter.heal()?,
         }
         Ok(())
     }

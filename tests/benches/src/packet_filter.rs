@@ -46,7 +46,7 @@ impl PacketFilter {
     }
 
     /// Drops the packets from and to a member, also those of its clients.
-    pub(crate) fn cut_off(&self, ensemble: &Ensemble, sid: u8) -> Result<()> {
+    pub(crate) fn isolate(&self, ensemble: &Ensemble, sid: u8) -> Result<()> {
         let (table, members) = (&self.table, address_set(ensemble));
         let (member, group) = (ensemble.address(sid).ip(), group_id(sid));
         run_nft(&format!(

@@ -81,14 +81,14 @@ async fn forward(
         let response = read_frame(&mut server).await?;
         let session = ConnectResponse::decode(&mut Reader::new(&response));
         if session.map_err(io::Error::other)?.timeout_ms > 0 {
-            log_in(&mut server, &credentials.login, &host).await?;
+            authenticate(&mut server, &credentials.login, &host).await?;
         }
         client.write_all(&encode_frame(&response)).await?;
     }
     copy_bidirectional(&mut client, &mut server).await.map(drop)
 }
 
-async fn log_in(
+async fn authenticate(
     server: &mut TlsStream<TcpStream>,
     login: &ClientLogin,
     host: &str,

@@ -1,7 +1,7 @@
 //! Ensembles that are installed and secured with the commands of `tls-and-sasl.md`.
 //!
-//! All ports have TLS, the plain port is closed, and servers and clients must log in with SASL.
-//! Commands of a [`GuidePage`] have the variables of the section "Connect". Other clients use
+//! All ports have TLS, the plain port is closed, and servers and clients must authenticate with
+//! SASL. Commands of a [`GuidePage`] have the variables of the section "Connect". Other clients use
 //! [`Ensemble::address`], which is then a [gateway](super::gateway).
 
 use std::fs;

@@ -40,7 +40,7 @@ pub(crate) struct EnsembleState {
     committed: Vec<Txn>,
     promise: Promise,
     /// The server that has data of another ensemble.
-    stranger: Option<ServerId>,
+    attacker: Option<ServerId>,
     remaining: Bounds,
     pub(crate) violation: Option<Violation>,
 }
@@ -254,7 +254,7 @@ impl Model for EnsembleModel {
             epoch: Some(epoch),
             committed: self.first_server(FIRST_LEADER).log,
             promise: self.promise,
-            stranger: None,
+            attacker: None,
             remaining: self.bounds,
             violation: None,
         };
@@ -356,7 +356,7 @@ impl EnsembleState {
                 let server = mistake.apply(model, self, id);
                 let promise = mistake.remaining_promise(self.server(id), &server);
                 self.promise = self.promise.min(promise);
-                self.stranger = (mistake == Mistake::OtherEnsemble).then_some(id);
+                self.attacker = (mistake == Mistake::OtherEnsemble).then_some(id);
                 *self.server_mut(id) = server;
                 Some(())
             }
@@ -420,7 +420,7 @@ impl EnsembleState {
     /// Whether the servers must get a leader. They must be a quorum of the newest active membership
     /// and of each newer proposal, and their intact voters must overlap every quorum.
     fn is_intact_quorum(&self, ids: &[ServerId]) -> bool {
-        let takes_part = |id| ids.contains(&id) && self.stranger != Some(id);
+        let takes_part = |id| ids.contains(&id) && self.attacker != Some(id);
         let is_intact = |id| takes_part(id) && self.server(id).is_intact();
         let intact = || {
             let servers = self.servers.values();

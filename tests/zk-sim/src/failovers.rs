@@ -36,7 +36,7 @@ enum LeaderFailure {
 #[derive(Debug, Clone, Copy)]
 enum HarmlessFault {
     FollowerSuspended,
-    FollowerMissesLeader,
+    FollowerSuspectsLeader,
     AllSuspended,
     LongDelays,
 }
@@ -63,7 +63,7 @@ pub fn check_failovers(seed: u64, injected_bug: Option<InjectedBug>) -> Result<(
     }
     for fault in [
         HarmlessFault::FollowerSuspended,
-        HarmlessFault::FollowerMissesLeader,
+        HarmlessFault::FollowerSuspectsLeader,
         HarmlessFault::AllSuspended,
         HarmlessFault::LongDelays,
     ] {
@@ -130,7 +130,7 @@ impl Simulation {
         let epoch = epoch_of(self);
         match fault {
             HarmlessFault::FollowerSuspended => self.suspend_server(follower, FAULT_DURATION),
-            HarmlessFault::FollowerMissesLeader => {
+            HarmlessFault::FollowerSuspectsLeader => {
                 self.block_routes(|from, to| (from, to) == (leader, follower), FAULT_DURATION);
             }
             HarmlessFault::AllSuspended => {

@@ -173,7 +173,7 @@ impl ClientBuilder {
     }
 
     /// Connects with TLS, using PEM files. [`TlsConfig::default`](crate::TlsConfig::default) trusts
-    /// the CAs of the system, and shows no certificate. The client reads the files again before
+    /// the CAs of the system, and presents no certificate. The client reads the files again before
     /// each connection.
     ///
     /// Install a crypto provider of rustls first. Otherwise [`connect`](Self::connect) fails.
@@ -211,8 +211,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Logs in with SASL on every connection. If a server refuses the login or has no SASL, the
-    /// client tries the other servers. [`Client::set_credentials`] changes the login.
+    /// Authenticates with SASL on every connection. If a server refuses the login or has no SASL,
+    /// the client tries the other servers. [`Client::set_credentials`] changes the login.
     ///
     /// ```no_run
     /// # use zk_client::*;

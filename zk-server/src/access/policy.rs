@@ -56,7 +56,7 @@ pub(super) struct Caller {
     pub(super) has_port_certificate: bool,
     /// Whether it has a certificate that the secure client port accepts.
     pub(super) has_client_certificate: bool,
-    /// Whether it has logged in with one of the required schemes, if there are any.
+    /// Whether it has authenticated with one of the required schemes, if there are any.
     pub(super) has_required_login: bool,
     pub(super) rights: TreeRights,
 }
@@ -75,7 +75,7 @@ pub(crate) enum Refusal {
         "no client port listens on this address: give this port and a client port the same address"
     )]
     NoClientPort,
-    #[error("clients must log in, and this request has no such login")]
+    #[error("clients must authenticate, and this request has no such login")]
     NoLogin,
     #[error(
         "the credentials are missing or not accepted: send the header 'Authorization: digest \
@@ -89,8 +89,8 @@ pub(crate) enum Refusal {
     )]
     NoAdministrator,
     #[error(
-        "this lists paths that an ACL may hide: add {0} to 4lw.commands.whitelist, or log in as \
-         the super user"
+        "this lists paths that an ACL may hide: add {0} to 4lw.commands.whitelist, or authenticate \
+         as the super user"
     )]
     ProtectedPaths(&'static str),
     #[error("this command is disabled: set {0}=true")]
@@ -205,7 +205,8 @@ pub(super) fn accepts_login(config: &Config, entrance: Entrance, schemes: &[&str
 /// `dialled` of a port that listens on `listening`.
 pub(super) fn can_reach(client_port: IpAddr, listening: IpAddr, dialled: IpAddr) -> bool {
     if client_port.is_loopback() {
-        // A sidecar proxy forwards strangers over loopback to the ports that listen everywhere.
+        // A sidecar proxy forwards unauthenticated clients over loopback to the ports that listen
+        // everywhere.
         listening.is_loopback()
     } else {
         client_port.is_unspecified() || client_port == dialled || dialled.is_loopback()

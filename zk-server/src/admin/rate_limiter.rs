@@ -10,7 +10,7 @@ use super::AdminError;
 use crate::mutex::lock;
 
 /// Allows one run of a command at a time, and one start in each interval. Check the caller first,
-/// so that strangers cannot use up the limit.
+/// so that unauthenticated clients cannot use up the limit.
 #[derive(Debug)]
 pub(crate) struct RateLimiter {
     interval: Duration,

@@ -1,4 +1,4 @@
-//! Limited slots that strangers can occupy: connections, logins and unread answers.
+//! Limited slots that unauthenticated clients can occupy: connections, logins and unread answers.
 //!
 //! A newcomer always gets a slot. The address that holds most makes room, with the slot that has
 //! been idle longest. So one address cannot take the slots of others. Among addresses with equal

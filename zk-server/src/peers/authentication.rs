@@ -30,7 +30,7 @@ use crate::security::accept_with;
 /// The time limit for a TLS handshake, and for a login. A JVM that has just started is slow, and so
 /// may be a KDC.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(15);
-/// A server that logs in does so at once. Another one may send nothing for a long time.
+/// A server that authenticates does so at once. Another one may send nothing for a long time.
 const OPTIONAL_LOGIN_WAIT: Duration = Duration::from_secs(1);
 
 impl PeerContext {
@@ -108,7 +108,7 @@ impl PeerContext {
             _ if !is_required => Ok(()),
             // Health checks connect and send nothing.
             Ok(Err(_)) => return None,
-            Ok(Ok(false)) | Err(_) => Err(io::Error::other("it does not log in")),
+            Ok(Ok(false)) | Err(_) => Err(io::Error::other("it does not authenticate")),
         };
         let log = |error| warn_limited!(%peer, %error, "refusing the login of another server");
         result.map_err(log).ok()
@@ -149,8 +149,8 @@ impl PeerContext {
         Err(io::Error::other(refusal))
     }
 
-    /// Logs in on a connection that this server has opened, if the settings require that.
-    pub(super) async fn log_in(
+    /// Authenticates on a connection that this server has opened, if the settings require that.
+    pub(super) async fn authenticate(
         &self,
         stream: &mut MaybeTlsStream,
         input: &mut BytesMut,
@@ -164,7 +164,9 @@ impl PeerContext {
             exchange_tokens(login, stream, input, host),
         );
         let result = result.await.unwrap_or_else(|late| Err(late.into()));
-        result.inspect_err(|error| warn_limited!(host, %error, "cannot log in at another server"))
+        result.inspect_err(
+            |error| warn_limited!(host, %error, "cannot authenticate at another server"),
+        )
     }
 
     /// Whether a member must prove the very name in its `server.N` line.

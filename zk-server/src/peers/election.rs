@@ -415,7 +415,10 @@ async fn introduce(
     write_message(peers, &mut stream, &initial_message)
         .await
         .ok()?;
-    peers.log_in(&mut stream, &mut input, host).await.ok()?;
+    peers
+        .authenticate(&mut stream, &mut input, host)
+        .await
+        .ok()?;
     Some((stream, input))
 }
 

@@ -275,7 +275,9 @@ pub(crate) fn dial_master(peers: &Arc<PeerContext>, to: ServerId, port: LearnerP
             .await?;
             let peer = stream.peer_addr()?;
             let mut stream = dialling.connect_tls(stream, &host).await?;
-            dialling.log_in(&mut stream, &mut input, &host).await?;
+            dialling
+                .authenticate(&mut stream, &mut input, &host)
+                .await?;
             io::Result::Ok((stream, peer))
         };
         let (stream, peer) = match connecting.await {

@@ -1,7 +1,7 @@
 //! Runs the computations of TLS handshakes and SASL logins on another thread.
 //!
-//! A stranger can request a signature, which takes up to milliseconds. On the main loop, all
-//! clients would wait for it.
+//! An unauthenticated client can request a signature, which takes up to milliseconds. On the main
+//! loop, all clients would wait for it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use crate::limits::slots::SlotHolder;
 /// Each queue does one poll at a time, so it uses at most one CPU. Addresses take turns.
 #[derive(Debug, Default)]
 pub(crate) struct HandshakeWorker {
-    /// The addresses of members. Behind many strangers, their connections would time out.
+    /// The addresses of members. Behind many unauthenticated clients, their connections would time
+    /// out.
     members: FairMutex,
     others: FairMutex,
 }
@@ -89,7 +90,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_member_does_not_wait_for_the_work_of_a_stranger() {
+    async fn a_member_does_not_wait_for_the_work_of_an_attacker() {
         let worker = HandshakeWorker::default();
         let _permit = worker.others.lock([10, 0, 0, 1].into()).await;
         let member = SlotHolder::for_peer([10, 0, 0, 2].into(), true);

@@ -121,8 +121,8 @@ async fn begin_snapshot(zk: &Client, wait_max: Duration) -> zk_client::Result<By
 fn explain_failure(error: zk_client::Error) -> CliError {
     let reason = match error.kind() {
         ErrorKind::NoAuth => {
-            "access denied: log in as the super user, or as an administrator of all znodes (see \
-             --auth); the server's log has the reason"
+            "access denied: authenticate as the super user, or as an administrator of all znodes \
+             (see --auth); the server's log has the reason"
         }
         ErrorKind::Unimplemented => {
             "it is Apache's server, or has admin.snapshot.enabled=false; `zk restore DATADIR \

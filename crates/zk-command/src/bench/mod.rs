@@ -105,7 +105,7 @@ pub(crate) struct BenchTarget {
     pub(crate) sasl: Option<zk_client::ClientLogin>,
     pub(crate) session_timeout: Duration,
     pub(crate) read_only: bool,
-    /// Every session logs in with these identities.
+    /// Every session authenticates with these identities.
     pub(crate) auth: Vec<(String, String)>,
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct BenchConnection {
 }
 
 impl BenchConnection {
-    /// Opens the session with the number `index`, and logs in with all identities.
+    /// Opens the session with the number `index`, and authenticates with all identities.
     pub(crate) async fn open(target: &BenchTarget, index: usize) -> anyhow::Result<Self> {
         let server = target.servers.get(index % target.servers.len().max(1));
         let (host, server) = server.context("there is no server")?;
@@ -66,7 +66,7 @@ impl BenchConnection {
         let granted = u64::try_from(response.timeout_ms).context("the granted timeout")?;
         connection.timeout = Duration::from_millis(granted);
         if let Some(login) = &target.sasl {
-            connection.log_in(login, host).await?;
+            connection.authenticate(login, host).await?;
         }
         for (scheme, auth) in &target.auth {
             connection.add_auth(scheme, auth).await?;
@@ -74,7 +74,7 @@ impl BenchConnection {
         Ok(connection)
     }
 
-    async fn log_in(&mut self, login: &ClientLogin, host: &str) -> anyhow::Result<()> {
+    async fn authenticate(&mut self, login: &ClientLogin, host: &str) -> anyhow::Result<()> {
         let (mut exchange, first) = login.begin(SaslService::Clients, host)?;
         let mut next = Some(first);
         while let Some(token) = next {

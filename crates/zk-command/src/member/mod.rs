@@ -151,7 +151,7 @@ fn explain_refusal(error: zk_client::Error) -> CliError {
              standaloneEnabled=false"
         }
         ErrorCode::NO_AUTH => {
-            "it needs permission to write /zookeeper/config; log in as the super user, with \
+            "it needs permission to write /zookeeper/config; authenticate as the super user, with \
              --auth-file"
         }
         _ => return error.into(),

@@ -43,7 +43,7 @@ pub(super) fn list_ids(voters: u8, observers: u8) -> PodIds {
     voters.chain(observers).map(PodId).collect()
 }
 
-/// The ids in a membership. Its hosts are never used, because it may come from a stranger.
+/// The ids in a membership. Its hosts are never used, because it may come from an attacker.
 pub(super) fn list_members(config: &EnsembleConfig) -> PodIds {
     let ids = config.servers().keys();
     ids.filter_map(|id| PodId::new(id.0)).collect()

@@ -95,7 +95,7 @@ impl ChartPod {
         Ok(members)
     }
 
-    /// This client lacks the super user's password, because a name may lead to a stranger.
+    /// This client lacks the super user's password, because a name may lead to an attacker.
     fn configure_peer_client(&self, ids: &PodIds) -> Result<ClientConfig> {
         let plain_address = self.files.read_chart_setting("clientPortAddress")?;
         let mut config = self.options.client_config()?;

@@ -16,7 +16,7 @@ use crate::acl::{AclArgument, parse_acl_argument};
 /// Verbs about znodes, the session and the ensemble.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Log in with an identity, for the rest of this session
+    /// Authenticate with an identity, for the rest of this session
     Addauth {
         /// The scheme, such as digest
         scheme: String,
@@ -288,7 +288,7 @@ pub(crate) enum Verb {
         /// The znode
         path: String,
     },
-    /// Print the identities that you are logged in with
+    /// Print the identities that you are authenticated with
     Whoami,
 }
 

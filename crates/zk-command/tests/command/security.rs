@@ -169,7 +169,7 @@ async fn addauth_needs_tls_as_every_other_login_does() {
     let flags = expand("-Dzookeeper.ssl.trustStore.location=@ca.pem");
     let mut zk = zk_command(&server, &["addauth", "digest", "super:hush"]);
     let output = wait_for_output(zk.env("CLIENT_JVMFLAGS", flags).spawn().unwrap()).await;
-    output.assert_exit(2, "refusing to log in without TLS");
+    output.assert_exit(2, "refusing to authenticate without TLS");
 }
 
 #[tokio::test]

@@ -190,7 +190,7 @@ impl AccessPolicy {
     }
 
     /// The identities of a client as a learner forwards them. The super user is one of them only if
-    /// this server has one as well: otherwise a stranger on the quorum port would get around every
+    /// this server has one as well: otherwise an attacker on the quorum port would get around every
     /// ACL by naming it.
     pub(crate) fn forwarded_identities(&self, mut ids: Vec<Id>) -> Identities {
         if self.config.super_digest.is_none() && self.config.super_users.is_empty() {

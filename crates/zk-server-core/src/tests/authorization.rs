@@ -69,7 +69,7 @@ impl AclFixture {
         harness.subject = Some("CN=me".into());
         let requester = harness.connect_from("10.0.0.1", connect_request(10_000));
         harness.subject = None;
-        harness.log_in_with_sasl(&requester, "me");
+        harness.authenticate_with_sasl(&requester, "me");
         harness.call_ok(&requester, add_auth_request("me:pw"));
         let acl = vec![acl_entry(Perms(perms), scheme, id)];
         for path in [PARENT, NODE] {
@@ -342,7 +342,9 @@ fn the_super_users_of_tls_and_sasl_may_do_everything() {
         let mut fixture = AclFixture::new(31, ACL_IDENTITIES[2], false);
         fixture.harness.subject = Some(subject.into());
         fixture.requester = fixture.harness.connect();
-        fixture.harness.log_in_with_sasl(&fixture.requester, user);
+        fixture
+            .harness
+            .authenticate_with_sasl(&fixture.requester, user);
         check_all_operations(&mut fixture, subject, |_| is_super);
     }
 }

@@ -262,7 +262,7 @@ impl StandaloneHarness {
     }
 
     /// Sends a request, flushes, and returns the reply with its header.
-    pub(super) fn log_in_with_sasl(&mut self, client: &StandaloneClient, id: &str) {
+    pub(super) fn authenticate_with_sasl(&mut self, client: &StandaloneClient, id: &str) {
         let (answer, id) = (None, Some(id.into()));
         self.send_sasl_outcome(client, crate::SaslOutcome::Accepted { answer, id });
     }

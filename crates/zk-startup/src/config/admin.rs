@@ -39,7 +39,7 @@ pub struct AdminConfig {
     pub forces_https: bool,
     /// Whether the port accepts HTTPS besides HTTP.
     pub accepts_https: bool,
-    /// Whether a client of HTTPS must show a certificate.
+    /// Whether a client of HTTPS must present a certificate.
     pub needs_client_auth: bool,
 }
 

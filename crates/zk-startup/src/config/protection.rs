@@ -41,7 +41,7 @@ impl Config {
         }
     }
 
-    /// Whether every other server must show a certificate or log in.
+    /// Whether every other server must present a certificate or authenticate.
     #[must_use]
     pub fn authenticates_members(&self) -> bool {
         let quorum = &self.quorum;
@@ -152,7 +152,8 @@ impl SettingsResolver<'_> {
                 ),
             };
             if !is_known {
-                let message = format!("no client could log in with {scheme}: expected {remedy}");
+                let message =
+                    format!("no client could authenticate with {scheme}: expected {remedy}");
                 return Err(enabled.conflict(&message));
             }
         }
@@ -172,7 +173,7 @@ impl SettingsResolver<'_> {
         }
         if config.admin.is_enabled && config.admin.needs_client_auth && !config.admin.forces_https {
             let message = "admin.needClientAuth=true needs admin.forceHttps=true, because a \
-                           client without TLS shows no certificate";
+                           client without TLS presents no certificate";
             return Err(invalid(self.origin("admin.needClientAuth"), message));
         }
         Ok(())
@@ -249,7 +250,7 @@ fn uses_tls(config: &Config) -> bool {
     config.client_port.has_tls() || has_quorum_tls || has_https
 }
 
-/// Warns if the members have TLS or SASL, and still accept strangers.
+/// Warns if the members have TLS or SASL, and still accept unauthenticated peers.
 fn warn_of_open_ensemble(config: &Config, warnings: &mut Vec<String>) {
     let quorum = &config.quorum;
     let has_tls = quorum.dials_tls || quorum.accepts_tls_and_plain;

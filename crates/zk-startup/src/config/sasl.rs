@@ -27,7 +27,7 @@ pub struct SaslConfig {
     pub name_rules: NameRules,
     /// Checks the logins of other servers.
     pub peers: Option<ServerLogin>,
-    /// Whether this server refuses other servers that do not log in. It needs `peers`.
+    /// Whether this server refuses other servers that do not authenticate. It needs `peers`.
     pub requires_peer_login: bool,
     /// The login of this server at the others.
     pub own_login: Option<ClientLogin>,
@@ -78,7 +78,7 @@ impl SettingsResolver<'_> {
         self.check_fips_mode(&config.sasl)?;
         if config.sasl.clients.is_some() && !config.core.auth.sasl_enabled {
             warnings.push(
-                "clients can log in with SASL, but ACLs cannot name them: set authProvider.1=\
+                "clients can authenticate with SASL, but ACLs cannot name them: set authProvider.1=\
                  org.apache.zookeeper.server.auth.SASLAuthenticationProvider"
                     .to_owned(),
             );

@@ -12,7 +12,7 @@ pub struct TlsSettings {
     pub dial_key_store: Option<StoreFile>,
     /// Replaces the trust store when this server accepts a connection.
     pub accept_trust_store: Option<StoreFile>,
-    /// Whether the other side must show a certificate when this server accepts a connection.
+    /// Whether the other side must present a certificate when this server accepts a connection.
     pub client_auth: ClientAuth,
     /// Whether that certificate must name the host of a `server.N` line, or on the client port the
     /// client's address. It counts only together with `files.verifies_host_name`.

@@ -27,9 +27,9 @@ pub enum FaultKind {
     /// The leader's process is suspended. Later, clients may send it requests before it knows of a
     /// newer leader.
     StopLeader,
-    /// One server is cut off from all others, and sometimes from clients too.
+    /// One server is isolated from all others, and sometimes from clients too.
     Isolate,
-    /// The leader is cut off from the other servers, but not from clients.
+    /// The leader is isolated from the other servers, but not from clients.
     IsolateLeader,
     /// Servers and clients are split into two groups that cannot reach each other.
     Halves,

@@ -198,7 +198,7 @@ impl Simulation {
         }
     }
 
-    /// Draws how long an application is suspended or cut off: often about as long as its session
+    /// Draws how long an application is suspended or isolated: often about as long as its session
     /// lasts.
     fn draw_app_downtime(&mut self) -> Duration {
         let timeout = self.ctx.plan.apps.session_timeout;

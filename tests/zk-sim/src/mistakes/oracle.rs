@@ -57,11 +57,11 @@ impl Simulation {
     pub(super) fn effect_of(&self, index: usize, mistake: &Mistake) -> MistakeEffect {
         let Mistake { before, after, .. } = mistake;
         let server = self.server(index);
-        let is_stranger = |id: &ServerId| {
+        let is_unknown = |id: &ServerId| {
             *id != server.id && !self.ctx.checker.members.newest().servers().contains_key(id)
         };
         let has_reconfig = self.ctx.checker.members.committed().len() > 1;
-        if !has_reconfig && after.configured_servers().iter().any(is_stranger) {
+        if !has_reconfig && after.configured_servers().iter().any(is_unknown) {
             return MistakeEffect::Unbounded;
         }
         if after.has_same_files(before, FileKind::DATA) {

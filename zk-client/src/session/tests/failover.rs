@@ -136,7 +136,7 @@ fn six_seconds_survive_a_frozen_server_that_three_more_attempts_reach() {
 }
 
 #[test]
-fn six_seconds_survive_a_server_that_is_cut_off_from_the_quorum() {
+fn six_seconds_survive_a_server_that_is_isolated_from_the_quorum() {
     assert!(survives(6, |time, connection| match connection {
         0..=2 if time < ms(1500) => Silent,
         0..=2 => Closes,

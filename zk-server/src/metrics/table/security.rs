@@ -21,7 +21,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     gauge("quorum_authentication_required", |view| {
         Some(u64::from(view.server.config.authenticates_members()).into())
     })
-    .help("1 if other servers must show a certificate or log in"),
+    .help("1 if other servers must present a certificate or authenticate"),
     gauge("outstanding_tls_handshake", |view| {
         let clients = view.server.security.clients.as_ref();
         Some(clients.map_or(0, |tls| tls.handshakes_in_progress()).into())

@@ -1,4 +1,4 @@
-//! What lets strangers in?
+//! What allows unauthenticated access?
 
 use std::net::IpAddr;
 
@@ -63,11 +63,11 @@ pub(super) fn check_reconfig(examination: &EnsembleExamination, outcome: &mut Ch
 pub(super) fn check_root_acl(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
     let survey = &examination.survey;
     let changes = Perms::WRITE | Perms::CREATE | Perms::DELETE | Perms::ADMIN;
-    if !(survey.servers.iter()).all(|server| serves_strangers(server) == Ok(false))
+    if !(survey.servers.iter()).all(|server| serves_unauthenticated(server) == Ok(false))
         && let Some(tree) = require_tree(examination, outcome)
         && is_open_to_world(tree.root_acl.as_deref(), changes, outcome)
     {
-        let servers = outcome.read_all(survey, serves_strangers);
+        let servers = outcome.read_all(survey, serves_unauthenticated);
         if servers.iter().any(|&(_, is_open)| is_open) {
             let found = "the ACL of / lets everybody who reaches a client port change it";
             let advice = "Restrict it with zk setAcl, or require a certificate or SASL.";
@@ -76,14 +76,15 @@ pub(super) fn check_root_acl(examination: &EnsembleExamination, outcome: &mut Ch
     }
 }
 
-/// A required login does not help, because a client resumes its session before it logs in.
+/// A required login does not help, because a client resumes its session before it authenticates.
 pub(super) fn check_sessions(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
-    let read =
-        |server: &ServerSurvey| Ok(has_computable_passwords(server)? && admits_strangers(server)?);
+    let read = |server: &ServerSurvey| {
+        Ok(has_computable_passwords(server)? && admits_unauthenticated(server)?)
+    };
     for (server, is_open) in outcome.read_all(&examination.survey, read) {
         if is_open {
-            let found = "a stranger can end a session, and so its locks, with the id from an \
-                         ephemeral znode, cons or load";
+            let found = "an unauthenticated client can end a session, and so its locks, with the \
+                         id from an ephemeral znode, cons or load";
             let advice = "Require client certificates, or follow \"Session passwords\" in the \
                           guide \"TLS and SASL\".";
             outcome.add_at(server, Warning, found, advice);
@@ -122,7 +123,7 @@ pub(super) fn check_quorum_ports(examination: &EnsembleExamination, outcome: &mu
         if !probes.open_ports.is_empty() && outcome.known(server, is_required).is_some() {
             let ports = probes.open_ports.join(", ");
             let found = format!("members need no authentication, and this machine reaches {ports}");
-            let advice = "A stranger that reaches these ports can read and change all data. \
+            let advice = "An attacker that reaches these ports can read and change all data. \
                           Require TLS or SASL between the servers, or admit only members.";
             outcome.add_at(server, Warning, &found, advice);
         }
@@ -163,7 +164,7 @@ pub(super) fn check_whitelist(examination: &EnsembleExamination, outcome: &mut C
     let open_words = outcome.read_all(&examination.survey, |server| {
         let whitelist =
             FourLetterWords::parse(&server.setting::<String>("4lw.commands.whitelist")?);
-        let is_open = admits_strangers(server)?;
+        let is_open = admits_unauthenticated(server)?;
         let words = PATH_WORDS
             .into_iter()
             .filter(|word| is_open && whitelist.allows(word));
@@ -194,15 +195,15 @@ fn skips_acls(server: &ServerSurvey) -> SurveyResult<bool> {
 }
 
 /// Whether another machine gets a session without a certificate and without a known password.
-fn serves_strangers(server: &ServerSurvey) -> SurveyResult<bool> {
+fn serves_unauthenticated(server: &ServerSurvey) -> SurveyResult<bool> {
     // The scheme `digest` accepts every name with every password.
     let needs_no_login = |scheme: &str| ["none", "ip", "digest"].contains(&scheme);
-    Ok(admits_strangers(server)?
+    Ok(admits_unauthenticated(server)?
         && (server.setting::<String>("enforce.auth.schemes")?.split(',')).any(needs_no_login))
 }
 
 /// Whether another machine can connect to a client port without a certificate.
-fn admits_strangers(server: &ServerSurvey) -> SurveyResult<bool> {
+fn admits_unauthenticated(server: &ServerSurvey) -> SurveyResult<bool> {
     Ok(is_exposed(server, "clientPort")?
         || (is_exposed(server, "secureClientPort")?
             && server.setting::<String>("ssl.clientAuth")? != "need"))
@@ -221,7 +222,7 @@ fn is_open_to_world(acl: Option<&[Acl]>, perms: Perms, outcome: &mut CheckOutcom
         outcome.add(
             Skipped,
             "you may not read the ACL",
-            "Log in as the super user.",
+            "Authenticate as the super user.",
         );
         return false;
     };

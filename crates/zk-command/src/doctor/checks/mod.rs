@@ -86,7 +86,7 @@ pub(super) const CHECKS: &[DoctorCheck] = &[
     check("znode_size", service::check_znode_size, READ_SETTINGS),
     check("directories", service::check_directories, READ_SETTINGS),
     check("metrics", service::check_metrics, READ_SETTINGS),
-    // What lets strangers in?
+    // What allows unauthenticated access?
     check("ignored_keys", access::check_ignored_keys, READ_SETTINGS),
     check("acls", access::check_acls, READ_SETTINGS),
     check("reconfig", access::check_reconfig, READ_SETTINGS),

@@ -404,7 +404,7 @@ fn require_search<'a>(
     }
     if tree.hidden_count > 0 {
         let found = format!("subtrees that you may not read: {}", tree.hidden_count);
-        outcome.add(Skipped, &found, "Log in as the super user.");
+        outcome.add(Skipped, &found, "Authenticate as the super user.");
     }
     Some(tree)
 }

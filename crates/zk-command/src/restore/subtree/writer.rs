@@ -50,7 +50,7 @@ pub(super) async fn write_actions(
         tree,
         out,
         signals,
-        is_logged_in: None,
+        is_authenticated: None,
         ops: Vec::new(),
         txn_bytes: 0,
         new_paths: BTreeMap::new(),
@@ -85,7 +85,7 @@ struct SubtreeWriter<'a> {
     out: Printer,
     signals: TerminationSignals,
     /// `None` until the first temporary ACL, because servers before 3.7 lack whoAmI.
-    is_logged_in: Option<bool>,
+    is_authenticated: Option<bool>,
     /// The operations of the next transaction.
     ops: Vec<(TxnOp, OpPurpose<'a>)>,
     txn_bytes: usize,
@@ -177,14 +177,14 @@ impl<'a> SubtreeWriter<'a> {
 
     /// The entry that lets this client create the children of a znode, and then set its final ACL.
     async fn temporary_acl_entry(&mut self, needs_counter: bool) -> Result<Acl> {
-        if self.is_logged_in.is_none() {
+        if self.is_authenticated.is_none() {
             let ids = self.zk.who_am_i().await?;
             let is_login = |id: &Id| LOGIN_SCHEMES.contains(&id.scheme.as_str());
-            self.is_logged_in = Some(ids.iter().any(is_login));
+            self.is_authenticated = Some(ids.iter().any(is_login));
         }
         let mut perms = Perms::CREATE | Perms::ADMIN;
         perms.set(Perms::DELETE, needs_counter);
-        if self.is_logged_in == Some(true) {
+        if self.is_authenticated == Some(true) {
             // `advance_counter` may list the children.
             perms.set(Perms::READ, needs_counter);
             Ok(Acl::new(perms, Id::new("auth", "")))

@@ -173,15 +173,15 @@ fn passwords_are_random_only_while_every_member_is_known_to_be_ours() {
     ensemble.lose_power();
     ensemble.core_config.session_passwords = crate::SessionPasswords::RANDOM;
     let last = ServerId(5);
-    let is_open_to_strangers = |ensemble: &mut CoreEnsemble, id| {
+    let is_open_to_unauthenticated = |ensemble: &mut CoreEnsemble, id| {
         let client = ensemble.connect(id);
         ensemble.resume(ensemble.leader(), &client).session == client.session
     };
     ensemble.start_all(ensemble.ids_except(last));
     ensemble.run_for(TICK * 3);
-    assert!(is_open_to_strangers(&mut ensemble, ServerId(1)));
+    assert!(is_open_to_unauthenticated(&mut ensemble, ServerId(1)));
     ensemble.start_and_run(last, TICK * 3);
     for id in ensemble.ids() {
-        assert!(!is_open_to_strangers(&mut ensemble, id), "{id}");
+        assert!(!is_open_to_unauthenticated(&mut ensemble, id), "{id}");
     }
 }

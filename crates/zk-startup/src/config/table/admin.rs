@@ -66,7 +66,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key("admin.needClientAuth", Property, Bool).field(
         |c| Switch(&mut c.admin.needs_client_auth),
-        "Whether clients of the admin server must show a certificate. It needs `admin.forceHttps`.",
+        "Whether clients of the admin server must present a certificate. It needs \
+         `admin.forceHttps`.",
     ),
     key("admin.snapshot.enabled", Property, Bool).field(
         |c| Switch(&mut c.admin.is_snapshot_enabled),

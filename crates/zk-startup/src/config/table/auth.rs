@@ -26,7 +26,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key("DigestAuthenticationProvider.enabled", Property, Bool).field(
         |c| Switch(&mut c.core.auth.digest_enabled),
-        "Whether clients can log in with the `digest` scheme.",
+        "Whether clients can authenticate with the `digest` scheme.",
     ),
     key(
         "DigestAuthenticationProvider.digestAlg",
@@ -61,8 +61,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
                 c.core.auth.enforced_schemes.clear();
             }
         },
-        "Whether clients must log in with one of `enforce.auth.schemes` before other requests. \
-         The server closes the session of a client that does not, with \
+        "Whether clients must authenticate with one of `enforce.auth.schemes` before other \
+         requests. The server closes the session of a client that does not, with \
          SESSIONCLOSEDREQUIRESASLAUTH.",
     ),
     key("sessionPasswords.apacheCompatible", Extension, Bool).setter(
@@ -110,13 +110,13 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     key("java.security.auth.login.config", Flag, Path).combined(
         None,
-        "The JAAS file. If its section for clients has a `Krb5LoginModule`, they log in with \
+        "The JAAS file. If its section for clients has a `Krb5LoginModule`, they authenticate with \
          Kerberos, and otherwise with DIGEST-MD5.",
     ),
     key("sasl.serverconfig", Property, Text).combined(Some("Server"), "The section for clients."),
     key("sessionRequireClientSASLAuth", Property, Bool).combined(
         Some("false"),
-        "Whether clients must log in with SASL. It replaces the keys `enforce.auth`.",
+        "Whether clients must authenticate with SASL. It replaces the keys `enforce.auth`.",
     ),
     key("allowSaslFailedClients", Property, Bool).field(
         |c| Switch(&mut c.core.auth.allows_failed_sasl),

@@ -177,11 +177,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     ensemble_key("quorum.auth.learnerRequireSasl", File, Bool).described(
         Some("false"),
-        "Whether the server logs in at other servers. It needs `quorum.auth.enableSasl`.",
+        "Whether the server authenticates at other servers. It needs `quorum.auth.enableSasl`.",
     ),
     ensemble_key("quorum.auth.serverRequireSasl", File, Bool).described(
         Some("false"),
-        "Whether the server refuses other servers that do not log in. It needs both keys above.",
+        "Whether the server refuses other servers that do not authenticate. It needs both keys \
+         above.",
     ),
     ensemble_key("quorum.auth.server.saslLoginContext", File, Text).described(
         Some("QuorumServer"),
@@ -190,7 +191,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     ensemble_key("quorum.auth.learner.saslLoginContext", File, Text).described(
         Some("QuorumLearner"),
-        "The section with which the server logs in.",
+        "The section with which the server authenticates.",
     ),
     ensemble_key("quorum.auth.kerberos.servicePrincipal", File, Text).described(
         Some("zkquorum/localhost"),

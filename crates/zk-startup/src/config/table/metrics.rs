@@ -62,7 +62,7 @@ const PORT_KEYS: &[ConfigKey] = &[
                 c.metrics.tls.client_auth = ClientAuth::Want;
             }
         },
-        "Whether clients of HTTPS must show a certificate.",
+        "Whether clients of HTTPS must present a certificate.",
     ),
     key("metricsProvider.ssl.want.client.auth", File, Bool).setter(
         Some("true"),

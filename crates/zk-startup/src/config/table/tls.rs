@@ -159,7 +159,7 @@ const QUORUM_KEYS: &[ConfigKey] = &[
     key("portUnification", File, Bool).field(
         |c| Switch(&mut c.quorum.accepts_tls_and_plain),
         "Whether those ports accept connections with and without TLS. It is for the change to TLS, \
-         and lets strangers in.",
+         and allows unauthenticated access.",
     ),
     key("ssl.quorum.protocol", Property, PROTOCOL).setter(
         None,

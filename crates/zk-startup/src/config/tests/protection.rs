@@ -48,7 +48,7 @@ fn a_protection_without_effect_is_reported_until_its_remedy_is_set() {
             open,
         ),
         (SASL, logins, open),
-        (x509, "ssl.clientAuth=want", "no client could log in"),
+        (x509, "ssl.clientAuth=want", "no client could authenticate"),
     ] {
         assert!(check(lines, "", &[]).contains(expected), "{lines}");
         let output = check(&format!("{lines} {remedy}"), "", &[]);

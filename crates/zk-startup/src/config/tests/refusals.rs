@@ -39,8 +39,8 @@ fn errors_contain_the_location_the_value_and_the_expected_form() {
         ),
         (
             "enforce.auth.enabled=true\nenforce.auth.schemes=sasl",
-            "zoo.cfg:3: enforce.auth.enabled=true: no client could log in with sasl: expected a \
-             JAAS file with a section Server",
+            "zoo.cfg:3: enforce.auth.enabled=true: no client could authenticate with sasl: \
+             expected a JAAS file with a section Server",
         ),
         (
             r"k=\u12",

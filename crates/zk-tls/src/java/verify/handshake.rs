@@ -72,7 +72,7 @@ impl ServerCertVerifier for ServerVerifier {
 pub(crate) struct ClientVerifier {
     trust_store: Arc<TrustStore>,
     client_auth: ClientAuth,
-    /// Java's clients show only a certificate whose chain has one of these issuers.
+    /// Java's clients present only a certificate whose chain has one of these issuers.
     hints: Vec<DistinguishedName>,
 }
 

@@ -29,7 +29,7 @@ const INTERMEDIATES_MAX: usize = 10;
 /// The most issuers that the search for one chain tries. Each costs the check of a signature.
 const ISSUERS_MAX: usize = 24;
 
-/// The side of the connection that shows a certificate.
+/// The side of the connection that presents a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PeerRole {
     Server,
@@ -165,7 +165,7 @@ impl ChainSearch<'_> {
             check_extensions(issuer)?;
             self.complete(&[chain, &[issuer]].concat())?;
         }
-        // The issuer is trusted here. A stranger's constraints could cost seconds.
+        // The issuer is trusted here. An attacker's constraints could cost seconds.
         constraints::check_names(issuer, chain)?;
         match &self.store.revocation_lists {
             Some(lists) => revocation::check(lists, last, issuer, self.now_s),
