@@ -3,7 +3,7 @@
 # and defaultStorageClass of `global`.
 
 # The objects have the name RELEASE-zookeeper, or RELEASE if it contains "zookeeper". An alias or
-# nameOverride replaces "zookeeper". Do not change the name later: the claims and members have it.
+# nameOverride replaces "zookeeper". Do not change the name later: the PVCs and members have it.
 nameOverride: ""
 fullnameOverride: ""
 # For all objects and pods.
@@ -45,10 +45,10 @@ storage:
   className: ""
   # With a size, the transaction log gets a volume of its own.
   logSize: ""
-  # Pod N uses the claims data-NAME-N and data-log-NAME-N if they exist. This is the directory in the
+  # Pod N uses the PVCs data-NAME-N and data-log-NAME-N if they exist. This is the directory in the
   # first one that holds myid and version-2: `data` for a volume of Bitnami's chart.
   subPath: ""
-  # Claims with other names, for an ensemble of one server.
+  # PVCs with other names, for an ensemble of one server.
   existingClaim: ""
   existingLogClaim: ""
 

@@ -68,7 +68,7 @@ data:
     tickTime=2000
 
 ---
-# The pods read how many replicas there should be, and whether further voters have left a claim.
+# The pods read how many replicas there should be, and whether further voters have left a PVC.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

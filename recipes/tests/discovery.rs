@@ -263,7 +263,7 @@ async fn a_registration_during_an_update_keeps_its_data() {
         web.ssl_port = Some(443);
         // The first call holds back the write. Later calls find that the receiver is gone, so they
         // hold back nothing.
-        let _unheard = reads.send(client.proxy.hold_frames(Direction::ToServer));
+        let _unheard = reads.send(client.proxy.pause_frames(Direction::ToServer));
     });
     let register_again = async {
         let write = has_read.recv().await.unwrap();

@@ -43,7 +43,7 @@ async fn a_fenced_transaction_distinguishes_a_loss_from_its_own_failure() {
     let write = client.zk.txn().set("/missing", "");
     let failed = guard.commit(write.clone()).await;
     assert!(matches!(failed, Err(Error::Client(error)) if error.txn_index() == Some(0)));
-    let held = client.proxy.hold_frames(Direction::ToClient);
+    let held = client.proxy.pause_frames(Direction::ToClient);
     zk.delete(guard.path()).await.unwrap();
     let sent = client.proxy.wait_for_request(OpCode::MULTI);
     let (refused, ()) = tokio::join!(guard.commit(write), async {
@@ -280,7 +280,7 @@ async fn many_abandoned_creates_share_the_search_for_their_znodes() {
     const CALLS: usize = 300;
     let (_server, zk, client) = start_direct_and_proxied().await;
     zk.ensure(LOCK_DIR).await.unwrap();
-    let held = client.proxy.hold_frames(Direction::ToClient);
+    let held = client.proxy.pause_frames(Direction::ToClient);
     let create = |_| {
         let create = client.zk.create(format!("{LOCK_DIR}/lock-"), "");
         create

@@ -213,7 +213,7 @@ async fn a_late_write_of_a_replaced_node_does_not_stay() {
     let (_server, zk, client) = start_direct_and_proxied().await;
     let old = PersistentNode::new(&client.zk, "/a", "old");
     or_timeout(old.ready()).await.unwrap();
-    let held_replies = client.proxy.hold_frames(zk_testkit::Direction::ToClient);
+    let held_replies = client.proxy.pause_frames(zk_testkit::Direction::ToClient);
     let new = PersistentNode::new(&zk, "/a", "new");
     or_timeout(new.ready()).await.unwrap();
     let (_, overwritten) = zk.exists("/a").watched().await.unwrap();
@@ -410,7 +410,7 @@ async fn an_agent_leaves_despite_the_time_limit_of_its_handle() {
     let limit = Duration::from_secs(200);
     let agent = Fleet::new(&client.zk.with_timeout(limit), "/fleet").join("a", "1");
     or_timeout(agent.ready()).await.unwrap();
-    let held_replies = client.proxy.hold_frames(zk_testkit::Direction::ToClient);
+    let held_replies = client.proxy.pause_frames(zk_testkit::Direction::ToClient);
     let read = client.proxy.wait_for_request(OpCode::GET_DATA);
     let left = tokio::spawn(agent.leave());
     or_timeout(read).await;

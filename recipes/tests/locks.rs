@@ -427,7 +427,7 @@ async fn a_client_counts_the_permits_while_it_checks_its_turn() {
         }
         turn.release().await.unwrap();
         client.wait_for_replies().await;
-        let replies = client.proxy.hold_frames(zk_testkit::Direction::ToClient);
+        let replies = client.proxy.pause_frames(zk_testkit::Direction::ToClient);
         let counts = client.proxy.wait_for_frame(|frame| {
             frame.is_request(OpCode::GET_CHILDREN2) && format!("{frame:?}").contains("leases")
         });

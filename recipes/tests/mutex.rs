@@ -131,7 +131,7 @@ async fn a_contender_lists_the_others_before_the_reply_to_its_create() {
     let (_server, [client]) = start_with_proxied_clients().await;
     client.lock().await.release().await.unwrap();
     let list = client.proxy.wait_for_request(OpCode::PAGE);
-    let replies = client.proxy.hold_frames(Direction::ToClient);
+    let replies = client.proxy.pause_frames(Direction::ToClient);
     let lock = client.spawn_lock();
     or_timeout(list).await;
     drop(replies);
@@ -403,7 +403,7 @@ async fn a_lease_that_runs_out_loses_the_lock_even_while_connected() {
     for _ in 0..2 {
         or_timeout(client.zk.sync("/")).await.unwrap();
     }
-    let _renewals = client.proxy.hold_frames(Direction::ToServer);
+    let _renewals = client.proxy.pause_frames(Direction::ToServer);
     assert!(guard.is_held());
 
     skip_time(guard.valid_until() - Instant::now());

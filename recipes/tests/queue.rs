@@ -751,7 +751,7 @@ async fn a_reply_after_the_request_timeout_loses_no_item() {
     queue.put("1").await.unwrap();
     let delay_reply = async || {
         or_timeout(proxy.wait_for_request(OpCode::MULTI)).await;
-        let _held = proxy.hold_frames(Direction::ToClient);
+        let _held = proxy.pause_frames(Direction::ToClient);
         skip_time(timeout);
         tokio::time::sleep(Duration::from_millis(5)).await;
     };

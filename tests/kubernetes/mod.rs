@@ -128,11 +128,11 @@ fn a_dependency_without_helm_scales_and_begins_no_second_history() {
     let writes = client.writes();
     client.stop();
 
-    // Only pod 0 runs, and the data is in claims without a pod.
+    // Only pod 0 runs, and the data is in PVCs without a pod.
     namespace.kubectl("delete statefulset shop-zookeeper --cascade=foreground");
     namespace.kubectl("delete pvc data-shop-zookeeper-0");
     namespace.apply_parent_chart(1);
-    namespace.wait_for_refusal("the claim data-shop-zookeeper-1 may have data");
+    namespace.wait_for_refusal("the PVC data-shop-zookeeper-1 may have data");
     namespace.apply_parent_chart(4);
     namespace.wait_for_members(&[1, 2, 3, 4]);
     assert_has_writes(namespace, "shop-zookeeper-0", &writes);

@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::lifecycle::status::ServerStatus;
 use crate::limits::fair_mutex::FairMutex;
 use crate::limits::memory::{MemoryBudget, MemoryReservation};
-use crate::limits::slots::{SlotGuard, SlotHolder, SlotPool};
+use crate::limits::slots::{SlotGuard, SlotOwner, SlotPool};
 use crate::messages::{CoreQuery, ToCore};
 use crate::metrics::recent::RecentMetrics;
 use crate::monitoring::disk::DiskMonitor;
@@ -145,7 +145,7 @@ impl ServerContext {
     /// Charges an HTTP body or the answer to a four-letter word until the result is dropped.
     pub(crate) fn charge_buffer(
         &self,
-        client: &Arc<SlotHolder>,
+        client: &Arc<SlotOwner>,
         bytes: usize,
     ) -> (SlotGuard, MemoryReservation) {
         let slot = self.buffers.take(Arc::clone(client), bytes);

@@ -33,7 +33,7 @@ use zk_tls::{CertificateDer, MaybeTlsStream};
 
 use crate::context::ServerContext;
 use crate::limits::fair_mutex::FairMutex;
-use crate::limits::slots::{SlotHolder, SlotPool};
+use crate::limits::slots::{SlotOwner, SlotPool};
 use crate::net;
 use crate::security::{PortTls, accept_with};
 
@@ -77,7 +77,7 @@ pub(crate) async fn serve(
         let (routes, fair_mutex, tls) = (routes.clone(), Arc::clone(&fair_mutex), tls.clone());
         let listening = listener.local_addr();
         connections.spawn(async move {
-            let client = &slot.holder;
+            let client = &slot.owner;
             let serving = async {
                 let handshake = accept_with(tls.as_ref(), stream, client);
                 let stream = timeout(idle_timeout, handshake).await??;
@@ -111,7 +111,7 @@ pub(crate) async fn serve(
 async fn serve_connection(
     stream: MaybeTlsStream,
     connection: &Arc<HttpConnection>,
-    client: &Arc<SlotHolder>,
+    client: &Arc<SlotOwner>,
     fair_mutex: &FairMutex,
     routes: &Router,
     idle_timeout: Duration,
@@ -147,7 +147,7 @@ async fn serve_connection(
 /// memory.
 pub(crate) async fn charge_answer(
     State(server): State<Arc<ServerContext>>,
-    Extension(client): Extension<Arc<SlotHolder>>,
+    Extension(client): Extension<Arc<SlotOwner>>,
     request: Request,
     next: Next,
 ) -> Response {

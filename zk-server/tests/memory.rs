@@ -1,4 +1,5 @@
-//! Clients cannot make the server hold more than its memory budget, or lose lines of the audit log.
+//! Clients cannot make the server retain more than its memory budget, or lose lines of the audit
+//! log.
 
 use std::process::Child;
 
@@ -52,7 +53,7 @@ async fn clients_that_do_not_read_stay_within_the_memory_budget() {
     let evictions = || {
         std::fs::read_to_string(&log)
             .unwrap()
-            .matches("holds most")
+            .matches("uses the most memory")
             .count()
     };
     wait_until("19 clients are disconnected", async || evictions() >= 19).await;
@@ -82,7 +83,7 @@ async fn incomplete_requests_count_in_the_memory_budget() {
     let evictions = || {
         std::fs::read_to_string(&log)
             .unwrap()
-            .matches("holds most")
+            .matches("uses the most memory")
             .count()
     };
     wait_until("6 clients are disconnected", async || evictions() >= 6).await;

@@ -316,7 +316,7 @@ async fn an_acl_is_shown_with_its_own_version() {
     let first_read = proxy.inject_error(OpCode::GET_DATA, ErrorCode::THROTTLED_OP);
     let change = async {
         first_read.wait_until_triggered().await;
-        let hold = proxy.hold_frames(Direction::ToServer);
+        let hold = proxy.pause_frames(Direction::ToServer);
         let theirs = Acl::new(Perms::READ | Perms::ADMIN, Id::new("world", "anyone"));
         zk.set_acl("/note", [theirs]).await.unwrap();
         drop(hold);

@@ -28,7 +28,7 @@ pub struct CoreConfig {
     pub session_timeout_min: Duration,
     /// Longest session timeout. The server lowers a longer request to it.
     pub session_timeout_max: Duration,
-    /// The limits on what clients can make the core hold or do.
+    /// The limits on what clients can make the core retain or do.
     pub limits: Limits,
     /// Steps of one turn of the scheduler, for transactions and for connections each. A step takes
     /// about 0.05 µs. Must not be zero.
@@ -71,7 +71,7 @@ pub struct CoreConfig {
     pub auth: AuthConfig,
 }
 
-/// The limits on what clients can make the core hold or do. `usize::MAX` means no limit.
+/// The limits on what clients can make the core retain or do. `usize::MAX` means no limit.
 /// [`Default`] defines the defaults of the keys in `zoo.cfg`.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {

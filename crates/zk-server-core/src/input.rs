@@ -109,7 +109,7 @@ pub enum Input {
     Written(ConnId),
     /// Whether the writes of this server's clients have to wait, for example because the disk is
     /// far behind. Reads continue.
-    HoldWrites(bool),
+    Backpressure(bool),
     /// The answer to [`QuorumEffect::ResolveHosts`]. Pass it also while inputs are postponed.
     HostsResolved(ResolvedHosts),
     /// The connection is closed. This input also follows [`Effect::Close`].
@@ -139,8 +139,8 @@ pub enum Input {
     /// [`Core::outstanding_count`](crate::Core::outstanding_count) is zero. If the server leads,
     /// its followers then have every transaction.
     BeginShutdown,
-    /// A member sent a heartbeat to the election port. The caller passes it even while it holds
-    /// back packets.
+    /// A member sent a heartbeat to the election port. The caller passes it even while it buffers
+    /// packets.
     Heartbeat {
         /// The sender.
         from: ServerId,

@@ -28,7 +28,7 @@ pub struct ClientLoad {
     /// The work of the core for the client in the last 5 to 10 seconds, estimated from its steps.
     pub work_us_per_second: u64,
     /// The memory of its watches, unsent events and unfinished reply. Connections can share events.
-    pub held_bytes: usize,
+    pub retained_bytes: usize,
 }
 
 /// A learner that is connected to this server.

@@ -38,8 +38,8 @@ pub enum DataError {
     },
     /// A standalone server found the data of a member of an ensemble.
     #[error(
-        "this server would run alone, and {} holds the data of a member of an ensemble: alone it \
-         would accept writes that the other members do not have; correct the server.N lines, or \
+        "this server would run alone, and {} contains the data of a member of an ensemble: alone \
+         it would accept writes that the other members do not have; correct the server.N lines, or \
          remove acceptedEpoch and currentEpoch there if it is to leave the ensemble for good",
         dir.display()
     )]

@@ -91,7 +91,7 @@ pub enum OpenError {
         /// The directory.
         path: PathBuf,
     },
-    /// The txn log directory holds snapshots.
+    /// The txn log directory contains snapshots.
     #[error(
         "{} is a snapshot in the txn log directory: check dataDir and dataLogDir", path.display()
     )]
@@ -99,7 +99,7 @@ pub enum OpenError {
         /// The snapshot.
         path: PathBuf,
     },
-    /// The snapshot directory holds txn logs.
+    /// The snapshot directory contains txn logs.
     #[error(
         "{} is a txn log in the snapshot directory: check dataDir and dataLogDir", path.display()
     )]
@@ -465,7 +465,7 @@ pub enum EpochError {
         path: PathBuf,
     },
     /// An epoch file does not contain a number.
-    #[error("{} holds {content:?}, expected an epoch", path.display())]
+    #[error("{} contains {content:?}, expected an epoch", path.display())]
     Unreadable {
         /// The file.
         path: PathBuf,

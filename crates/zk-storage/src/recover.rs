@@ -1,9 +1,9 @@
 //! Recovery: reads the state back from the snapshots and the transaction logs when a server starts.
 //!
 //! Recovery reads the newest readable snapshot. Then it replays the logs, from the log that
-//! holds the first transaction after the snapshot. No transaction may be missing. Each one must be
-//! the successor of the one before, the first of a newer epoch, or a repetition of an earlier one.
-//! Learners of Apache's server write such repetitions. Apache's server also skips some zxids.
+//! contains the first transaction after the snapshot. No transaction may be missing. Each one must
+//! be the successor of the one before, the first of a newer epoch, or a repetition of an earlier
+//! one. Learners of Apache's server write such repetitions. Apache's server also skips some zxids.
 //! Recovery accepts a skipped zxid only if the receiver of the state
 //! [detects missing transactions](RecoverySink::detects_missing_txns), and if Apache's server
 //! may have written that part of the log.

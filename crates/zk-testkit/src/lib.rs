@@ -45,7 +45,7 @@ pub mod raw;
 pub use in_process::*;
 pub use port::ReservedPort;
 pub use proxy::{
-    Direction, FaultHandle, FaultProxy, Frame, FrameContent, HoldFramesGuard,
+    Direction, FaultHandle, FaultProxy, Frame, FrameContent, PauseFramesGuard,
     RefuseConnectionsGuard, StallConnectionsGuard,
 };
 pub use zk_proto::{ErrorCode, OpCode};

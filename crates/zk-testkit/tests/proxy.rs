@@ -142,7 +142,7 @@ async fn the_server_receives_a_request_whose_reply_is_dropped() {
 async fn a_reply_counts_as_dropped_if_its_connection_is_cut_first() {
     let (_server, proxy, mut session) = connect_through_proxy().await;
     let fault = proxy.drop_reply(OpCode::DELETE);
-    let _hold = proxy.hold_frames(Direction::ToClient);
+    let _hold = proxy.pause_frames(Direction::ToClient);
     let passed = proxy.wait_for_request(OpCode::DELETE);
     let cut = async {
         passed.await;
@@ -230,9 +230,9 @@ async fn cut_after_forwards_exactly_the_given_number_of_bytes() {
 }
 
 #[tokio::test]
-async fn held_frames_pass_when_they_are_released() {
+async fn paused_frames_pass_when_they_are_released() {
     let (server, proxy, mut session) = connect_through_proxy().await;
-    let hold = proxy.hold_frames(Direction::ToClient);
+    let hold = proxy.pause_frames(Direction::ToClient);
     let passed = proxy.wait_for_request(OpCode::DELETE);
     let mut call = Box::pin(session.call_ok(delete_request()));
     assert!((&mut call).now_or_never().is_none());
@@ -240,7 +240,7 @@ async fn held_frames_pass_when_they_are_released() {
     assert!((&mut call).now_or_never().is_none());
     drop(hold);
     call.await.unwrap();
-    let hold = proxy.hold_frames(Direction::ToServer);
+    let hold = proxy.pause_frames(Direction::ToServer);
     assert!(session.call(delete_request()).now_or_never().is_none());
     assert_eq!(server.request_count(), 1);
     let passed = proxy.wait_for_request(OpCode::DELETE);

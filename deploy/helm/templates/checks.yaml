@@ -17,7 +17,7 @@
 {{- fail "metrics.serviceMonitor and metrics.prometheusRule need metrics.enabled=true" }}
 {{- end }}
 {{- if and (or $values.storage.existingClaim $values.storage.existingLogClaim) (gt (add $values.replicas $values.observers) 1) }}
-{{- fail (printf "servers cannot share an existing claim: name the claims data-%s-0, data-%s-1 and so on, and the pods use them" $name $name) }}
+{{- fail (printf "servers cannot share an existing PVC: name the PVCs data-%s-0, data-%s-1 and so on, and the pods use them" $name $name) }}
 {{- end }}
 {{- if and $values.storage.subPath (not $values.takeOverServers) (not $values.awaitRestore) }}
 {{- fail "storage.subPath can hide data, so the pods must not begin a new ensemble: set takeOverServers or awaitRestore" }}

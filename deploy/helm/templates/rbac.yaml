@@ -3,7 +3,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata: {{- include "zk-server.metadata" (dict "root" $ "name" $name) | nindent 2 }}
 ---
-# The pods read how many replicas there should be, and whether further voters have left a claim.
+# The pods read how many replicas there should be, and whether further voters have left a PVC.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {{- include "zk-server.metadata" (dict "root" $ "name" $name) | nindent 2 }}

@@ -216,7 +216,7 @@ impl ProxiedClient {
             }
             self.wait_for_replies().await;
         }
-        let _delayed = self.proxy.hold_frames(Direction::ToServer);
+        let _delayed = self.proxy.pause_frames(Direction::ToServer);
         if futures::poll!(work).is_ready() {
             return None;
         }
@@ -224,9 +224,9 @@ impl ProxiedClient {
     }
 
     /// Stops all traffic between the client and the server.
-    pub(crate) fn isolate(&self) -> [zk_testkit::HoldFramesGuard; 2] {
+    pub(crate) fn isolate(&self) -> [zk_testkit::PauseFramesGuard; 2] {
         [Direction::ToServer, Direction::ToClient]
-            .map(|direction| self.proxy.hold_frames(direction))
+            .map(|direction| self.proxy.pause_frames(direction))
     }
 
     /// Number of requests of type `op` that have passed the proxy.

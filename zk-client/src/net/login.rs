@@ -19,7 +19,7 @@ use crate::session::write_request;
 /// No other request is in flight, and the session never uses this number.
 const LOGIN_XID: Xid = Xid(0);
 /// A server sends at most one notice during a login.
-const HELD_FRAMES_MAX: usize = 8;
+const PAUSED_FRAMES_MAX: usize = 8;
 
 /// Checks that this build has the mechanism, and that the keytab can be read.
 pub(crate) fn check_login(login: &ClientLogin) -> Result<(), ErrorKind> {
@@ -35,7 +35,7 @@ pub(crate) struct PendingLogin {
     /// `None` after it is sent.
     first_token: Option<Vec<u8>>,
     /// The answer to the handshake, and the notifications that have followed it.
-    held_frames: Vec<Bytes>,
+    paused_frames: Vec<Bytes>,
 }
 
 impl PendingLogin {
@@ -51,7 +51,7 @@ impl PendingLogin {
             Ok((exchange, token)) => Ok(Some(Self {
                 exchange,
                 first_token: Some(token),
-                held_frames: Vec::new(),
+                paused_frames: Vec::new(),
             })),
             Err(error) => {
                 let problem = ConnectProblem::Login(server.clone());
@@ -71,14 +71,14 @@ impl PendingLogin {
         let mut reader = Reader::new(frame);
         let token = if let Some(token) = self.first_token.take() {
             let response = ConnectResponse::decode(&mut reader);
-            self.held_frames.push(frame.clone());
+            self.paused_frames.push(frame.clone());
             // If the session has expired, the login ends at once and the session gets that answer.
             let has_session = response.is_ok_and(|response| response.timeout_ms > 0);
             has_session.then_some(token)
         } else {
             let header = ReplyHeader::decode(&mut reader).map_err(|error| error.to_string())?;
-            if header.xid == Xid::NOTIFICATION && self.held_frames.len() < HELD_FRAMES_MAX {
-                self.held_frames.push(frame.clone());
+            if header.xid == Xid::NOTIFICATION && self.paused_frames.len() < PAUSED_FRAMES_MAX {
+                self.paused_frames.push(frame.clone());
                 return Ok(None);
             }
             if !header.err.is_ok() {
@@ -93,7 +93,7 @@ impl PendingLogin {
         };
 
         let Some(token) = token else {
-            return Ok(Some(std::mem::take(&mut self.held_frames)));
+            return Ok(Some(std::mem::take(&mut self.paused_frames)));
         };
         let token = Some(token.into());
         write_request(output, LOGIN_XID, &Request::Sasl { token });

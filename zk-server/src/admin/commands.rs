@@ -38,7 +38,7 @@ use crate::four_letter::values::{ConnectionReport, SettingsReport, version_dir};
 use crate::four_letter::{environment, monitor, query_if_serving};
 use crate::http;
 use crate::limits::fair_mutex::FairMutex;
-use crate::limits::slots::SlotHolder;
+use crate::limits::slots::SlotOwner;
 
 /// Minimum time between two commands. Further commands wait.
 const COMMAND_INTERVAL_MIN: Duration = Duration::from_millis(10);
@@ -98,7 +98,7 @@ impl CommandHandler {
 /// Answers a request for a command, and passes all others on.
 pub(super) async fn handle_request(
     State(commands): State<Arc<CommandHandler>>,
-    Extension(client): Extension<Arc<SlotHolder>>,
+    Extension(client): Extension<Arc<SlotOwner>>,
     request: Request,
     next: Next,
 ) -> Response {

@@ -29,7 +29,7 @@ use crate::context::ServerContext;
 use crate::four_letter::{self, FourLetterWord};
 use crate::http;
 use crate::limits::fair_mutex::FairMutex;
-use crate::limits::slots::{SlotHolder, SlotPool};
+use crate::limits::slots::{SlotOwner, SlotPool};
 use crate::monitoring::probe;
 use crate::net;
 
@@ -82,7 +82,7 @@ async fn admit_visitor(
 /// is complete, so a slow client delays nobody.
 async fn run_exclusively(
     State(host): State<Arc<ConsoleHost>>,
-    Extension(client): Extension<Arc<SlotHolder>>,
+    Extension(client): Extension<Arc<SlotOwner>>,
     request: Request,
     next: Next,
 ) -> Result<Response, StatusCode> {
@@ -163,10 +163,10 @@ impl zk_console::HostServer for ConsoleHost {
         if self.sessions.size(Some(browser)) >= SESSIONS_PER_ADDRESS_MAX {
             self.sessions.displace(Some(browser));
         }
-        let slot = self.sessions.take(SlotHolder::new(browser), 1);
+        let slot = self.sessions.take(SlotOwner::new(browser), 1);
         BrowserSlot {
-            displaced: slot.holder.displaced.clone(),
-            touch: Box::new(move || slot.holder.touch()),
+            displaced: slot.owner.displaced.clone(),
+            touch: Box::new(move || slot.owner.touch()),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Disconnects clients when the [memory budget](crate::limits::memory) is exceeded. The address
-//! that holds most loses its largest connection. So many small connections of one address never
-//! displace a larger client at another one.
+//! that uses the most memory loses its largest connection. So many small connections of one address
+//! never displace a larger client at another one.
 
 use std::collections::{BTreeMap, BinaryHeap};
 use std::net::IpAddr;
@@ -48,10 +48,10 @@ fn evict(server: &ServerContext, core: &mut Core) -> bool {
     let mut addresses: BTreeMap<IpAddr, ConnectionSizes> = BTreeMap::new();
     for handle in server.registry.handles_with_closing() {
         if handle.is_aborted() {
-            excess = excess.saturating_sub(handle.held_bytes());
+            excess = excess.saturating_sub(handle.retained_bytes());
         } else {
             let load = core.client_load(handle.id);
-            let bytes = handle.held_bytes() + load.map_or(0, |load| load.held_bytes);
+            let bytes = handle.retained_bytes() + load.map_or(0, |load| load.retained_bytes);
             let connections = addresses.entry(handle.peer.ip()).or_default();
             connections.push((bytes, handle));
         }
@@ -60,7 +60,8 @@ fn evict(server: &ServerContext, core: &mut Core) -> bool {
     for (bytes, handle) in &chosen {
         warn!(
             peer = %handle.peer, session = %handle.session().0, bytes, limit,
-            "limits.memoryBytes is reached; disconnecting a client of the address that holds most"
+            "limits.memoryBytes is reached; disconnecting a client of the address that uses the \
+             most memory"
         );
         server.stats.clients_evicted.fetch_add(1, Relaxed);
         handle.abort();
@@ -75,7 +76,7 @@ fn choose_connections(
     mut excess: usize,
     limit: usize,
 ) -> ConnectionSizes {
-    // If every address holds less, most of the memory is elsewhere, and a disconnect does not help.
+    // If every address uses less, most of the memory is elsewhere, and a disconnect does not help.
     let total_min = limit / 2 / addresses.len().max(1);
     let mut totals = BinaryHeap::new();
     for (&address, connections) in &mut addresses {

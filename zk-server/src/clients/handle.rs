@@ -67,7 +67,7 @@ pub(crate) struct ConnectionHandle {
     session_timeout_ms: AtomicI32,
     outstanding: AtomicUsize,
     /// The memory of the connection's requests, and of the posted items that are not written yet.
-    held_bytes: AtomicUsize,
+    retained_bytes: AtomicUsize,
     mailbox: Mutex<Mailbox>,
     waker: AtomicWaker,
     stats: Mutex<ConnectionStats>,
@@ -91,7 +91,7 @@ impl ConnectionHandle {
             session: AtomicI64::new(0),
             session_timeout_ms: AtomicI32::new(0),
             outstanding: AtomicUsize::new(0),
-            held_bytes: AtomicUsize::new(0),
+            retained_bytes: AtomicUsize::new(0),
             mailbox: Mutex::new(Mailbox {
                 items: Vec::new(),
                 command: ConnectionCommand::Serve,
@@ -130,12 +130,12 @@ impl ConnectionHandle {
 
     /// Counts memory for this connection and in the server's budget.
     pub(crate) fn charge(&self, bytes: usize, memory: &MemoryBudget) {
-        self.held_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.retained_bytes.fetch_add(bytes, Ordering::Relaxed);
         memory.charge(bytes);
     }
 
     pub(crate) fn release(&self, bytes: usize, memory: &MemoryBudget) {
-        self.held_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.retained_bytes.fetch_sub(bytes, Ordering::Relaxed);
         memory.release(bytes);
     }
 
@@ -143,11 +143,11 @@ impl ConnectionHandle {
     pub(crate) fn release_all(&self, memory: &MemoryBudget) {
         let mut mailbox = lock(&self.mailbox);
         (mailbox.command, mailbox.items) = (ConnectionCommand::Abort, Vec::new());
-        self.release(self.held_bytes(), memory);
+        self.release(self.retained_bytes(), memory);
     }
 
-    pub(crate) fn held_bytes(&self) -> usize {
-        self.held_bytes.load(Ordering::Relaxed)
+    pub(crate) fn retained_bytes(&self) -> usize {
+        self.retained_bytes.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_aborted(&self) -> bool {

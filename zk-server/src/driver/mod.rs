@@ -51,7 +51,7 @@ use recorder::StatsRecorder;
 /// the loop takes more.
 const MESSAGES_PER_ITERATION: usize = 256;
 /// While writes wait, the loop checks this often whether they may continue.
-const HOLD_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+const BACKPRESSURE_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Time for which a stopping member waits for outstanding transactions. Without a quorum, they
 /// would never be committed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -191,8 +191,8 @@ struct LoopState {
     server: Arc<ServerContext>,
     dispatcher: EffectDispatcher,
     recorder: StatsRecorder,
-    /// The last [`Input::HoldWrites`].
-    holds_writes: bool,
+    /// The last [`Input::Backpressure`].
+    has_backpressure: bool,
     /// The core's part of the memory budget.
     charged_bytes: usize,
     /// Set when the server stops. A member then stops at this time at the latest.
@@ -207,7 +207,7 @@ impl LoopState {
             core,
             server,
             dispatcher,
-            holds_writes: false,
+            has_backpressure: false,
             charged_bytes: 0,
             shutdown_deadline: None,
             has_logged_mismatch: false,
@@ -218,8 +218,8 @@ impl LoopState {
         let election = self.dispatcher.ensemble.as_ref();
         let election = election.and_then(|ensemble| ensemble.election.next_deadline());
         let recheck = self
-            .holds_writes
-            .then(|| self.server.clock.elapsed() + HOLD_CHECK_INTERVAL);
+            .has_backpressure
+            .then(|| self.server.clock.elapsed() + BACKPRESSURE_CHECK_INTERVAL);
         let deadlines = [
             self.core.next_deadline(),
             election,
@@ -241,7 +241,7 @@ impl LoopState {
 
     /// Whether the writes of clients are faster than the disk, the audit log or the leader. Without
     /// a pause, the queue to the leader would overflow, and a follower would lose its leader.
-    fn must_hold_writes(&self) -> bool {
+    fn needs_backpressure(&self) -> bool {
         let (ensemble, audit) = (&self.dispatcher.ensemble, &self.dispatcher.audit);
         self.server.is_disk_far_behind()
             || ensemble
@@ -373,9 +373,9 @@ impl LoopState {
 
     /// Handles all deadlines that have passed. This includes the turn of the core's scheduler.
     fn on_tick(&mut self, now: InputTime) {
-        if self.holds_writes != self.must_hold_writes() {
-            self.holds_writes = !self.holds_writes;
-            self.handle_input(now, Input::HoldWrites(self.holds_writes));
+        if self.has_backpressure != self.needs_backpressure() {
+            self.has_backpressure = !self.has_backpressure;
+            self.handle_input(now, Input::Backpressure(self.has_backpressure));
         }
         if self
             .core
@@ -431,10 +431,10 @@ impl LoopState {
     fn end_iteration(&mut self, now: InputTime) -> Result<(), ServerError> {
         self.collect_effects();
         self.drain_election_inputs(now);
-        let held_bytes = self.core.held_bytes();
+        let retained_bytes = self.core.retained_bytes();
         self.server
             .memory
-            .update(&mut self.charged_bytes, held_bytes);
+            .update(&mut self.charged_bytes, retained_bytes);
         self.dispatcher.dispatch();
         self.log_digest_mismatch();
         self.dispatcher

@@ -45,7 +45,7 @@ pub(crate) async fn busiest_addresses(server: &ServerContext) -> Vec<(IpAddr, u6
     sums
 }
 
-/// The work in µs per second and the held bytes of each connection.
+/// The work in µs per second and the retained bytes of each connection.
 async fn query_loads(
     server: &ServerContext,
 ) -> Result<Vec<(u64, usize, Arc<ConnectionHandle>)>, AnswerError> {
@@ -53,7 +53,7 @@ async fn query_loads(
     query_if_serving(server, move |core| {
         let loads = handles.into_iter().filter_map(|handle| {
             let load = core.client_load(handle.id)?;
-            let bytes = load.held_bytes + handle.held_bytes();
+            let bytes = load.retained_bytes + handle.retained_bytes();
             Some((load.work_us_per_second, bytes, handle))
         });
         loads.collect()

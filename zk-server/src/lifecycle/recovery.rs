@@ -19,7 +19,7 @@ use zk_storage::{FileSystem, RecoveredFrom, RecoveryReport, SnapshotTrailer};
 use crate::clock::ServerClock;
 use crate::error::ServerError;
 use crate::net::ClientPorts;
-use crate::peers::growth::{find_standalone_voter, hold_election_port};
+use crate::peers::growth::{find_standalone_voter, occupy_election_port};
 use crate::stats::{ServerStats, StartupStats, to_millis};
 
 /// Interval between two progress messages during a long recovery.
@@ -40,7 +40,7 @@ pub(crate) fn recover_server(
     // holds the client port, and this call fails. Otherwise recovery would settle the end of the
     // log while that server writes to it, and the writes would be lost.
     drop(Handle::current().block_on(ClientPorts::new(&config.client_port).bind())?);
-    let _election_port = Handle::current().block_on(hold_election_port(config));
+    let _election_port = Handle::current().block_on(occupy_election_port(config));
     let mut loaded = directories.load(StartEntropy::generate())?;
     log_report(&loaded.report, start.elapsed());
     record_stats(&loaded, start, &stats.startup);

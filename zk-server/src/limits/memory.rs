@@ -1,4 +1,4 @@
-//! One budget for the memory that clients make the server hold.
+//! One budget for the memory that clients make the server retain.
 //!
 //! This module only counts. Above half of the limit, connections read fewer requests ahead. Above
 //! the limit, [eviction](crate::clients::eviction) disconnects clients.
@@ -14,7 +14,7 @@ use crate::metrics::container_and_machine_bytes;
 /// The highest default limit outside a container, where other programs share the machine.
 const SHARED_MACHINE_BYTES_MAX: u64 = 512 << 20;
 
-/// The bytes that the server holds for its clients, and their limit.
+/// The bytes that the server uses for its clients, and their limit.
 #[derive(Debug)]
 pub(crate) struct MemoryBudget {
     limit_bytes: usize,
@@ -41,7 +41,7 @@ impl MemoryBudget {
         self.used_bytes.load(Relaxed)
     }
 
-    /// Counts bytes that the server already holds, even above the limit.
+    /// Counts bytes that the server already uses, even above the limit.
     pub(crate) fn charge(&self, bytes: usize) {
         if self.used_bytes.fetch_add(bytes, Relaxed) + bytes > self.limit_bytes {
             self.exceeded.notify_one();

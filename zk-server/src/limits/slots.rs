@@ -1,8 +1,8 @@
 //! Limited slots that unauthenticated clients can occupy: connections, logins and unread answers.
 //!
-//! A newcomer always gets a slot. The address that holds most makes room, with the slot that has
-//! been idle longest. So one address cannot take the slots of others. Among addresses with equal
-//! shares, those of members make room last.
+//! A newcomer always gets a slot. The address that uses the most memory makes room, with the slot
+//! that has been idle longest. So one address cannot take the slots of others. Among addresses with
+//! equal shares, those of members make room last.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,12 +22,12 @@ const CANDIDATES_MAX: usize = 256;
 /// addresses would always displace the client that has two connections.
 pub(crate) const SMALL_SHARE_DIVISOR: usize = 64;
 
-/// Orders the uses of all holders.
+/// Orders the uses of all owners.
 static USE_COUNT: AtomicU64 = AtomicU64::new(0);
 
 /// A connection or a login. It can have several slots.
 #[derive(Debug)]
-pub(crate) struct SlotHolder {
+pub(crate) struct SlotOwner {
     pub(crate) address: IpAddr,
     /// Whether `address` belongs to a member of the ensemble. This proves no identity.
     pub(crate) has_member_address: bool,
@@ -36,12 +36,12 @@ pub(crate) struct SlotHolder {
     last_use: AtomicU64,
 }
 
-impl SlotHolder {
+impl SlotOwner {
     pub(crate) fn new(address: IpAddr) -> Arc<Self> {
         Self::for_peer(address, false)
     }
 
-    /// The holder for a connection between servers.
+    /// The owner for a connection between servers.
     pub(crate) fn for_peer(address: IpAddr, has_member_address: bool) -> Arc<Self> {
         Arc::new(Self {
             address,
@@ -51,7 +51,7 @@ impl SlotHolder {
         })
     }
 
-    /// Records that the holder is not idle.
+    /// Records that the owner is not idle.
     pub(crate) fn touch(&self) {
         self.last_use
             .store(USE_COUNT.fetch_add(1, Relaxed), Relaxed);
@@ -71,8 +71,8 @@ pub(crate) struct SlotPool {
 struct SlotTable {
     next_id: u64,
     size: usize,
-    /// The holder and size of each slot, and a channel that closes when the slot is dropped.
-    slots: BTreeMap<u64, (Arc<SlotHolder>, usize, oneshot::Receiver<()>)>,
+    /// The owner and size of each slot, and a channel that closes when the slot is dropped.
+    slots: BTreeMap<u64, (Arc<SlotOwner>, usize, oneshot::Receiver<()>)>,
     /// The total size and the slots of each address.
     addresses: BTreeMap<IpAddr, (usize, BTreeSet<u64>)>,
 }
@@ -80,7 +80,7 @@ struct SlotTable {
 /// A slot, which becomes free when this value is dropped.
 #[derive(Debug)]
 pub(crate) struct SlotGuard {
-    pub(crate) holder: Arc<SlotHolder>,
+    pub(crate) owner: Arc<SlotOwner>,
     slots: Arc<SlotPool>,
     id: u64,
     _dropped: oneshot::Sender<()>,
@@ -96,25 +96,25 @@ impl SlotPool {
     }
 
     /// Takes a slot, and displaces others until it fits or is the only one.
-    pub(crate) fn take(self: &Arc<Self>, holder: Arc<SlotHolder>, size: usize) -> SlotGuard {
+    pub(crate) fn take(self: &Arc<Self>, owner: Arc<SlotOwner>, size: usize) -> SlotGuard {
         while self.size(None) + size > self.capacity && self.displace(None).is_some() {}
         let mut table = self.lock();
         let (id, (_dropped, on_drop)) = (table.next_id, oneshot::channel());
         table.next_id += 1;
         table.size += size;
-        let (address_size, ids) = table.addresses.entry(holder.address).or_default();
+        let (address_size, ids) = table.addresses.entry(owner.address).or_default();
         *address_size += size;
         ids.insert(id);
-        table.slots.insert(id, (Arc::clone(&holder), size, on_drop));
+        table.slots.insert(id, (Arc::clone(&owner), size, on_drop));
         SlotGuard {
-            holder,
+            owner,
             slots: Arc::clone(self),
             id,
             _dropped,
         }
     }
 
-    /// Whether a newcomer would displace another holder.
+    /// Whether a newcomer would displace another owner.
     pub(crate) fn is_full(&self) -> bool {
         self.size(None) >= self.capacity
     }
@@ -126,17 +126,17 @@ impl SlotPool {
     }
 
     /// Frees a slot of one address, or of any. Returns `None` if there is no such slot. The
-    /// channel closes when the holder has dropped the slot.
+    /// channel closes when the owner has dropped the slot.
     pub(crate) fn displace(&self, of: Option<IpAddr>) -> Option<oneshot::Receiver<()>> {
         let mut table = self.lock();
         let id = match of {
             Some(address) => table.choose(table.addresses.get(&address)?.1.iter()),
             None => table.choose(table.slots.keys()),
         };
-        let (holder, on_drop) = table.remove(id?)?;
+        let (owner, on_drop) = table.remove(id?)?;
         drop(table);
-        holder.displaced.cancel();
-        let (address, limit) = (holder.address, self.name);
+        owner.displaced.cancel();
+        let (address, limit) = (owner.address, self.name);
         warn_limited!(%address, limit, "closing an idle connection to make room");
         Some(on_drop)
     }
@@ -153,24 +153,24 @@ impl SlotTable {
 
     fn choose<'a>(&self, ids: impl Iterator<Item = &'a u64>) -> Option<u64> {
         ids.take(CANDIDATES_MAX).copied().max_by_key(|id| {
-            let (holder, ..) = self.slots.get(id)?;
-            let share = self.size_of(holder.address);
+            let (owner, ..) = self.slots.get(id)?;
+            let share = self.size_of(owner.address);
             let share = share.max(self.size / SMALL_SHARE_DIVISOR);
-            let last_use = holder.last_use.load(Relaxed);
-            Some((share, !holder.has_member_address, Reverse(last_use)))
+            let last_use = owner.last_use.load(Relaxed);
+            Some((share, !owner.has_member_address, Reverse(last_use)))
         })
     }
 
-    fn remove(&mut self, id: u64) -> Option<(Arc<SlotHolder>, oneshot::Receiver<()>)> {
-        let (holder, size, on_drop) = self.slots.remove(&id)?;
+    fn remove(&mut self, id: u64) -> Option<(Arc<SlotOwner>, oneshot::Receiver<()>)> {
+        let (owner, size, on_drop) = self.slots.remove(&id)?;
         self.size -= size;
-        let (address_size, ids) = self.addresses.get_mut(&holder.address)?;
+        let (address_size, ids) = self.addresses.get_mut(&owner.address)?;
         *address_size -= size;
         ids.remove(&id);
         if ids.is_empty() {
-            self.addresses.remove(&holder.address);
+            self.addresses.remove(&owner.address);
         }
-        Some((holder, on_drop))
+        Some((owner, on_drop))
     }
 }
 
@@ -187,13 +187,13 @@ mod tests {
     #[test]
     fn the_address_that_holds_most_loses_the_slot_that_has_been_idle_longest() {
         let slots = SlotPool::new("test", 4);
-        let take = |host, size| slots.take(SlotHolder::new([10, 0, 0, host].into()), size);
+        let take = |host, size| slots.take(SlotOwner::new([10, 0, 0, host].into()), size);
         let held = [take(1, 1), take(2, 1), take(2, 1), take(2, 1)];
         let displaced = || {
             held.each_ref()
-                .map(|slot| slot.holder.displaced.is_cancelled())
+                .map(|slot| slot.owner.displaced.is_cancelled())
         };
-        held[1].holder.touch();
+        held[1].owner.touch();
         drop(take(3, 1));
         assert_eq!(displaced(), [false, false, true, false]);
         let _large = take(3, 3);
@@ -203,9 +203,9 @@ mod tests {
     #[test]
     fn a_flood_from_many_addresses_does_not_displace_a_member() {
         let slots = SlotPool::new("test", 4);
-        let member = slots.take(SlotHolder::for_peer([10, 0, 1, 1].into(), true), 1);
-        let take = |host| slots.take(SlotHolder::new([10, 0, 0, host].into()), 1);
+        let member = slots.take(SlotOwner::for_peer([10, 0, 1, 1].into(), true), 1);
+        let take = |host| slots.take(SlotOwner::new([10, 0, 0, host].into()), 1);
         let _flood: Vec<_> = (0..100).map(take).collect();
-        assert!(!member.holder.displaced.is_cancelled());
+        assert!(!member.owner.displaced.is_cancelled());
     }
 }

@@ -181,7 +181,7 @@ fn summary_sample(totals: &CountSumMinMax, recent: &BucketCounts, quantiles: &[u
     sample
 }
 
-/// Times are cut to whole milliseconds, so a bucket holds the times below its bound.
+/// Times are cut to whole milliseconds, so a bucket contains the times below its bound.
 #[expect(clippy::cast_precision_loss, reason = "Prometheus has only floats")]
 fn histogram_sample(totals: &CountSumMinMax, counts: &BucketCounts) -> Sample {
     let bucket = |exponent| {

@@ -122,7 +122,7 @@ pub(super) enum DisconnectReason {
     ByClient,
     /// The client does not read its replies.
     SlowReader,
-    /// The client holds too much memory or too many connections, which is already logged.
+    /// The client uses too much memory or too many connections, which is already logged.
     Evicted,
     /// The handshake did not arrive in time.
     HandshakeDeadline,

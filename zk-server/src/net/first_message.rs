@@ -22,7 +22,7 @@ use crate::access::{Credentials, Entrance};
 use crate::clients::ConnectionHandle;
 use crate::context::ServerContext;
 use crate::four_letter::{self, FourLetterWord};
-use crate::limits::slots::{SlotGuard, SlotHolder};
+use crate::limits::slots::{SlotGuard, SlotOwner};
 use crate::security::{PortTls, accept_with, check_client_certificate};
 
 /// The longest frame of a connection without a session.
@@ -67,7 +67,7 @@ pub(super) async fn read(
     let serve = async {
         let deadline = server.config.limits.handshake_deadline;
         let read = async {
-            let stream = secure(stream, tls.as_deref(), &slot.holder, handle, server).await?;
+            let stream = secure(stream, tls.as_deref(), &slot.owner, handle, server).await?;
             read_until_complete(stream, handle, server).await
         };
         let read = timeout(deadline, read).await;
@@ -79,7 +79,7 @@ pub(super) async fn read(
                 bytes,
             }),
             (stream, _, FirstMessageKind::FourLetterWord(word, mask)) => {
-                Box::pin(answer(stream, word, mask, &slot.holder, handle, server)).await?;
+                Box::pin(answer(stream, word, mask, &slot.owner, handle, server)).await?;
                 Err(DisconnectReason::Closed)
             }
         }
@@ -88,7 +88,7 @@ pub(super) async fn read(
         biased;
         () = server.stop.cancelled() => Err(DisconnectReason::Stopped),
         message = serve => message,
-        () = slot.holder.displaced.cancelled() => Err(DisconnectReason::Closed),
+        () = slot.owner.displaced.cancelled() => Err(DisconnectReason::Closed),
     };
     // A newcomer checks the limits again when `slot` is dropped.
     message.inspect_err(|_| server.registry.remove(handle))
@@ -98,7 +98,7 @@ pub(super) async fn read(
 async fn secure(
     stream: TcpStream,
     tls: Option<&PortTls>,
-    client: &Arc<SlotHolder>,
+    client: &Arc<SlotOwner>,
     handle: &ConnectionHandle,
     server: &ServerContext,
 ) -> Result<MaybeTlsStream, DisconnectReason> {
@@ -126,7 +126,7 @@ async fn answer(
     mut stream: MaybeTlsStream,
     word: FourLetterWord,
     mask: i64,
-    client: &Arc<SlotHolder>,
+    client: &Arc<SlotOwner>,
     handle: &ConnectionHandle,
     server: &Arc<ServerContext>,
 ) -> Result<(), DisconnectReason> {

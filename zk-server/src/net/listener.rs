@@ -21,7 +21,7 @@ use crate::clock::wall_ms;
 use crate::config::ListenAddress;
 use crate::context::ServerContext;
 use crate::limits::log_limit::warn_limited;
-use crate::limits::slots::{SlotGuard, SlotHolder, SlotPool};
+use crate::limits::slots::{SlotGuard, SlotOwner, SlotPool};
 use crate::security::PortTls;
 
 /// Number of connections that can wait to be accepted, unless the configuration sets another
@@ -135,7 +135,7 @@ pub(crate) async fn accept(
     {
         _ = closed.await;
     }
-    let owner = SlotHolder::for_peer(peer.ip(), has_member_address(peer.ip()));
+    let owner = SlotOwner::for_peer(peer.ip(), has_member_address(peer.ip()));
     (stream, peer, slots.take(owner, 1))
 }
 
@@ -211,7 +211,7 @@ pub(crate) async fn admit_connection(
     }
     handle.set_on_secure_port(tls.as_ref().is_some_and(|tls| !tls.accepts_plain));
     let sessionless = &server.registry.sessionless;
-    let slot = sessionless.take(SlotHolder::new(peer.ip()), 1);
+    let slot = sessionless.take(SlotOwner::new(peer.ip()), 1);
     tasks.spawn(serve(stream, tls, slot, handle, Arc::clone(server)));
 }
 

@@ -8,7 +8,7 @@ use zk_server_core::{IncomingRequest, PreparedAnswer, SaslOutcome};
 use crate::clients::ConnectionHandle;
 use crate::context::ServerContext;
 use crate::limits::log_limit::warn_limited;
-use crate::limits::slots::SlotHolder;
+use crate::limits::slots::SlotOwner;
 
 /// A connection has one login. After it, each further token fails without any work.
 #[derive(Debug, Default)]
@@ -62,7 +62,7 @@ impl ConnectionLogin {
         let (answer, exchange) = server
             .security
             .client_worker
-            .run(&SlotHolder::new(handle.peer.ip()), work)
+            .run(&SlotOwner::new(handle.peer.ip()), work)
             .await;
         if answer.as_ref().is_ok_and(|answer| answer.name.is_none()) {
             *self = Self::InProgress(exchange);

@@ -24,7 +24,7 @@ use zk_tls::{MaybeTlsStream, explain};
 
 use super::PeerContext;
 use crate::limits::log_limit::warn_limited;
-use crate::limits::slots::SlotHolder;
+use crate::limits::slots::SlotOwner;
 use crate::security::accept_with;
 
 /// The time limit for a TLS handshake, and for a login. A JVM that has just started is slow, and so
@@ -40,7 +40,7 @@ impl PeerContext {
         &self,
         stream: TcpStream,
         peer: SocketAddr,
-        owner: &Arc<SlotHolder>,
+        owner: &Arc<SlotOwner>,
     ) -> Option<MaybeTlsStream> {
         let handshake = accept_with(self.security.peers.as_ref(), stream, owner);
         let stream = timeout(AUTHENTICATION_TIMEOUT, handshake)
@@ -69,7 +69,7 @@ impl PeerContext {
         let Some(context) = self.security.dialling.clone() else {
             return Ok(MaybeTlsStream::Plain(stream));
         };
-        let owner = SlotHolder::for_peer(stream.peer_addr()?.ip(), true);
+        let owner = SlotOwner::for_peer(stream.peer_addr()?.ip(), true);
         let name = host.to_owned();
         let handshake = async move { context.connect(&name, stream).await };
         let handshake = self.security.peer_worker.run(&owner, handshake);
@@ -87,7 +87,7 @@ impl PeerContext {
         stream: &mut MaybeTlsStream,
         input: &mut BytesMut,
         peer: SocketAddr,
-        owner: &SlotHolder,
+        owner: &SlotOwner,
     ) -> Option<()> {
         let Some(login) = &self.sasl.peers else {
             return Some(());
@@ -119,7 +119,7 @@ impl PeerContext {
         login: &ServerLogin,
         stream: &mut MaybeTlsStream,
         input: &mut BytesMut,
-        owner: &SlotHolder,
+        owner: &SlotOwner,
     ) -> io::Result<()> {
         let mut exchange = login.begin(SaslService::Quorum);
         let refusal = loop {

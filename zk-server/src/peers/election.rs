@@ -29,7 +29,7 @@ use zk_tls::MaybeTlsStream;
 use super::unreachable::UnreachableVoters;
 use super::{FromPeer, PeerContext, PeerPort, socket};
 use crate::limits::log_limit::warn_limited;
-use crate::limits::slots::{SlotGuard, SlotHolder, SlotPool};
+use crate::limits::slots::{SlotGuard, SlotOwner, SlotPool};
 use crate::net;
 
 /// Maximum size of one read.
@@ -302,8 +302,8 @@ pub(super) async fn accept_connections(listener: TcpListener, peers: Arc<PeerCon
 /// Waits until the caller identifies itself, then serves the connection. Closes the connection if
 /// newer connections need its slot first.
 async fn serve_accepted(peers: &PeerContext, stream: TcpStream, peer: SocketAddr, slot: SlotGuard) {
-    let introduced = read_peer_identity(peers, stream, peer, &slot.holder);
-    let introduced = slot.holder.displaced.run_until_cancelled(introduced);
+    let introduced = read_peer_identity(peers, stream, peer, &slot.owner);
+    let introduced = slot.owner.displaced.run_until_cancelled(introduced);
     if let Some((link, stream, input, orders)) = introduced.await.flatten() {
         drop(slot);
         serve(peers, link, stream, input, orders).await;
@@ -316,7 +316,7 @@ async fn read_peer_identity(
     peers: &PeerContext,
     stream: TcpStream,
     peer: SocketAddr,
-    owner: &Arc<SlotHolder>,
+    owner: &Arc<SlotOwner>,
 ) -> Option<(
     LinkId,
     MaybeTlsStream,

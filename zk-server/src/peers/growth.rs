@@ -22,7 +22,7 @@ const BIND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Opens the election port for the time in which this server loads its data. Returns `None` on a
 /// failure, which the server reports when it opens the port to vote.
-pub(crate) async fn hold_election_port(config: &Config) -> Option<Vec<TcpListener>> {
+pub(crate) async fn occupy_election_port(config: &Config) -> Option<Vec<TcpListener>> {
     let membership = config.membership.as_ref()?;
     let own = membership
         .ensemble

@@ -36,7 +36,7 @@ use super::{
     socket,
 };
 use crate::limits::log_limit::warn_limited;
-use crate::limits::slots::{SlotGuard, SlotHolder, SlotPool};
+use crate::limits::slots::{SlotGuard, SlotOwner, SlotPool};
 use crate::net;
 use crate::stats::LearnerStats;
 
@@ -160,8 +160,8 @@ async fn serve_accepted(
     slot: SlotGuard,
 ) {
     let mut input = BytesMut::new();
-    let introduced = read_peer_identity(peers, stream, peer, &slot.holder, &mut input);
-    let introduced = slot.holder.displaced.run_until_cancelled(introduced);
+    let introduced = read_peer_identity(peers, stream, peer, &slot.owner, &mut input);
+    let introduced = slot.owner.displaced.run_until_cancelled(introduced);
     let Some((stream, introduced)) = introduced.await.flatten() else {
         return;
     };
@@ -174,7 +174,7 @@ async fn serve_accepted(
     };
     let member = server.filter(|&server| peers.is_member(server));
     let slots = if member.is_some() { members } else { others };
-    let slot = slots.take(SlotHolder::new(peer.ip()), 1);
+    let slot = slots.take(SlotOwner::new(peer.ip()), 1);
     let link = QuorumLink(peers.next_link_id());
     let learner = LearnerStats::register(&peers.stats, peers.clock, link, peer, member);
     let outgoing = Arc::new(SendQueue::new(peers.queue_bytes_max).with_learner_stats(learner));
@@ -200,7 +200,7 @@ async fn serve_accepted(
         input,
     );
     let make_room = async {
-        let displaced = &slot.holder.displaced;
+        let displaced = &slot.owner.displaced;
         displaced.run_until_cancelled(outgoing.closed()).await;
         outgoing.close();
     };
@@ -214,7 +214,7 @@ async fn read_peer_identity(
     peers: &PeerContext,
     stream: TcpStream,
     peer: SocketAddr,
-    owner: &Arc<SlotHolder>,
+    owner: &Arc<SlotOwner>,
     input: &mut BytesMut,
 ) -> Option<(MaybeTlsStream, FromLearner)> {
     if !peers.admits_address(peer).await {

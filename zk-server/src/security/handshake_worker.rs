@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use tokio::sync::Notify;
 
 use crate::limits::fair_mutex::FairMutex;
-use crate::limits::slots::SlotHolder;
+use crate::limits::slots::SlotOwner;
 
 /// Each queue does one poll at a time, so it uses at most one CPU. Addresses take turns.
 #[derive(Debug, Default)]
@@ -30,25 +30,25 @@ impl Wake for WakeSignal {
 }
 
 impl HandshakeWorker {
-    /// Polls `work` in the queue of the holder's address. Others have their permits while it waits
+    /// Polls `work` in the queue of the owner's address. Others have their permits while it waits
     /// for its peer.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
-        holder: &SlotHolder,
+        owner: &SlotOwner,
         work: impl Future<Output = T> + Send + 'static,
     ) -> T {
         let mut work: Pin<Box<dyn Future<Output = T> + Send>> = Box::pin(work);
         let signal = Arc::new(WakeSignal(Notify::new()));
-        let queue = if holder.has_member_address {
+        let queue = if owner.has_member_address {
             &self.members
         } else {
             &self.others
         };
         loop {
-            holder.touch();
+            owner.touch();
             let waker = Waker::from(Arc::clone(&signal));
             let poll = async move { (work.as_mut().poll(&mut Context::from_waker(&waker)), work) };
-            match queue.run(holder.address, poll).await {
+            match queue.run(owner.address, poll).await {
                 (Poll::Ready(result), _) => return result,
                 (Poll::Pending, unfinished) => work = unfinished,
             }
@@ -70,12 +70,12 @@ mod tests {
     async fn addresses_take_turns_on_another_thread_and_a_waiting_peer_delays_nobody() {
         let (worker, order) = (HandshakeWorker::default(), Arc::new(Mutex::new(Vec::new())));
         let main = thread::current().id();
-        let holder = |host: u8| SlotHolder::new([10, 0, 0, host].into());
-        let waiting = holder(9);
+        let owner = |host: u8| SlotOwner::new([10, 0, 0, host].into());
+        let waiting = owner(9);
         let poll = async |host: u8| {
             let order = Arc::clone(&order);
             worker
-                .run(&holder(host), async move {
+                .run(&owner(host), async move {
                     assert_ne!(thread::current().id(), main);
                     order.lock().unwrap().push(host);
                 })
@@ -93,7 +93,7 @@ mod tests {
     async fn a_member_does_not_wait_for_the_work_of_an_attacker() {
         let worker = HandshakeWorker::default();
         let _permit = worker.others.lock([10, 0, 0, 1].into()).await;
-        let member = SlotHolder::for_peer([10, 0, 0, 2].into(), true);
+        let member = SlotOwner::for_peer([10, 0, 0, 2].into(), true);
         let poll = tokio::time::timeout(
             std::time::Duration::from_secs(60),
             worker.run(&member, async {}),

@@ -11,7 +11,7 @@ use zk_tls::{ClientAuth, MaybeTlsStream, TlsContext};
 
 use super::HandshakeWorker;
 use crate::limits::log_limit::warn_limited;
-use crate::limits::slots::{SlotHolder, SlotPool};
+use crate::limits::slots::{SlotOwner, SlotPool};
 
 /// The first byte of TLS. None of ZooKeeper's protocols begins with it, and neither does HTTP.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -55,7 +55,7 @@ impl PortTls {
     async fn accept(
         &self,
         stream: TcpStream,
-        owner: &Arc<SlotHolder>,
+        owner: &Arc<SlotOwner>,
     ) -> io::Result<MaybeTlsStream> {
         let mut first = [0];
         // Health checks connect and send nothing.
@@ -91,7 +91,7 @@ impl PortTls {
 pub(crate) async fn accept_with(
     tls: Option<&PortTls>,
     stream: TcpStream,
-    owner: &Arc<SlotHolder>,
+    owner: &Arc<SlotOwner>,
 ) -> io::Result<MaybeTlsStream> {
     match tls {
         Some(tls) => Box::pin(tls.accept(stream, owner)).await,

@@ -1,12 +1,12 @@
 //! When an ensemble begins, and which pod joins, leaves or is ready. This module does no I/O.
 //!
-//! A pod that does not answer may have data, and so may a claim that no pod mounts.
+//! A pod that does not answer may have data, and so may a PVC that no pod mounts.
 
 use super::names::{ChartNames, PodId, PodIds, list_ids};
 use super::report::{PodReports, PodState};
 
-/// A pod looks for the claims of this many voters. The chart's Role lists the same claims.
-const CHECKED_CLAIMS: u8 = 9;
+/// A pod looks for the PVCs of this many voters. The chart's Role lists the same PVCs.
+const CHECKED_PVCS: u8 = 9;
 
 /// The content of the volumes of a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,8 +36,8 @@ pub(super) struct StartFacts {
     pub(super) earlier_servers: u8,
     /// The reports of all other wanted pods.
     pub(super) reports: PodReports,
-    /// Those of [`Self::podless_ids`] that have a claim. `None` until a decision needs them.
-    pub(super) claims: Option<PodIds>,
+    /// Those of [`Self::podless_ids`] that have a PVC. `None` until a decision needs them.
+    pub(super) pvcs: Option<PodIds>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -50,8 +50,8 @@ pub(super) enum StartStep {
     Begin,
     /// Continue the history of another chart, with these members.
     TakeOver(PodIds),
-    /// Decide again with [`StartFacts::claims`].
-    ReadClaims,
+    /// Decide again with [`StartFacts::pvcs`].
+    ReadPvcs,
     Wait(WaitReason),
 }
 
@@ -62,7 +62,7 @@ pub(super) enum WaitReason {
     EarlierEnsemble,
     SilentPod(PodId),
     PodWithData(PodId),
-    UnusedClaim(PodId),
+    UnusedPvc(PodId),
     NoTakeOver,
     MissingLogs,
     UnknownFile(String),
@@ -72,7 +72,7 @@ pub(super) enum WaitReason {
 impl StartFacts {
     /// The voters that the replicas do not include.
     pub(super) fn podless_ids(&self) -> PodIds {
-        let mut ids = list_ids(CHECKED_CLAIMS, 0);
+        let mut ids = list_ids(CHECKED_PVCS, 0);
         ids.retain(|id| *id != self.own_id && !self.reports.contains_key(id));
         ids
     }
@@ -87,11 +87,11 @@ impl StartFacts {
                 None => return StartStep::Wait(WaitReason::SilentPod(id)),
             }
         }
-        let Some(claims) = &self.claims else {
-            return StartStep::ReadClaims;
+        let Some(pvcs) = &self.pvcs else {
+            return StartStep::ReadPvcs;
         };
-        match claims.difference(members).next() {
-            Some(&id) => StartStep::Wait(WaitReason::UnusedClaim(id)),
+        match pvcs.difference(members).next() {
+            Some(&id) => StartStep::Wait(WaitReason::UnusedPvc(id)),
             None => step,
         }
     }
@@ -197,7 +197,7 @@ impl WaitReason {
             Self::Restore => "no server serves, and the ensemble awaits a restore".to_owned(),
             Self::FirstPod => "no server serves yet".to_owned(),
             Self::EarlierEnsemble => "no server serves yet, and takeOverServers forbids a new \
-                ensemble; if all pods are empty, check the names of the claims"
+                ensemble; if all pods are empty, check the names of the PVCs"
                 .to_owned(),
             Self::SilentPod(id) => {
                 format!("{} does not answer, and may have data", names.pod(*id))
@@ -206,21 +206,21 @@ impl WaitReason {
                 "{} has data, and does not serve; read its log",
                 names.pod(*id)
             ),
-            Self::UnusedClaim(id) => format!(
-                "the claim {} may have data; return to the number of servers that ran last, or \
-                 delete the claim if its server was removed earlier",
-                names.claim(*id)
+            Self::UnusedPvc(id) => format!(
+                "the PVC {} may have data; return to the number of servers that ran last, or \
+                 delete the PVC if its server was removed earlier",
+                names.pvc(*id)
             ),
             Self::NoTakeOver => "the volume has the data of another chart, and takeOverServers \
                 does not include this pod; set it to the number of servers that ran last, or \
-                delete the claims of this pod if its server was removed earlier"
+                delete the PVCs of this pod if its server was removed earlier"
                 .to_owned(),
             Self::MissingLogs => "the volumes have snapshots and no transaction log; mount the \
-                former dataLogDir, or delete the claims of this pod if the other servers serve"
+                former dataLogDir, or delete the PVCs of this pod if the other servers serve"
                 .to_owned(),
             Self::UnknownFile(path) => format!(
                 "{path} may contain data that the server would not read; mount the directory that \
-                 contains version-2, or delete the claims of this pod"
+                 contains version-2, or delete the PVCs of this pod"
             ),
             Self::NoRestore => format!(
                 "a restore needs the pod {} with empty volumes, and awaitRestore=true",

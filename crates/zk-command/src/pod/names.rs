@@ -77,8 +77,8 @@ impl ChartNames {
         format!("{}.{}", self.pod(id), self.domain)
     }
 
-    /// The claim of the volume with the pod's `dataDir`.
-    pub(super) fn claim(&self, id: PodId) -> String {
+    /// The PVC of the volume with the pod's `dataDir`.
+    pub(super) fn pvc(&self, id: PodId) -> String {
         format!("data-{}", self.pod(id))
     }
 

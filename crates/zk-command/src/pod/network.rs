@@ -120,15 +120,15 @@ impl ChartPod {
         Ok(list_wanted(voters, observers))
     }
 
-    /// Returns those of `ids` that have a claim.
-    pub(super) async fn find_claims(&self, ids: PodIds) -> Result<PodIds> {
-        let claims = format!(
+    /// Returns those of `ids` that have a PVC.
+    pub(super) async fn find_pvcs(&self, ids: PodIds) -> Result<PodIds> {
+        let pvcs = format!(
             "/api/v1/namespaces/{}/persistentvolumeclaims",
             self.namespace
         );
         let requests = ids.into_iter().map(async |id| {
-            let claim = read_object(&format!("{claims}/{}", self.names.claim(id))).await?;
-            anyhow::Ok(claim.map(|_| id))
+            let pvc = read_object(&format!("{pvcs}/{}", self.names.pvc(id))).await?;
+            anyhow::Ok(pvc.map(|_| id))
         });
         let found = try_join_all(requests).await?;
         Ok(found.into_iter().flatten().collect())

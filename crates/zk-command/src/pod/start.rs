@@ -51,7 +51,7 @@ impl ChartPod {
 
     async fn find_members(&self) -> Result<()> {
         let (members, what, begins_history) = match self.decide(decisions::decide_start).await? {
-            StartStep::Run | StartStep::ReadClaims => return Ok(()),
+            StartStep::Run | StartStep::ReadPvcs => return Ok(()),
             StartStep::Wait(reason) => bail!(reason.explain(&self.names)),
             StartStep::Begin => ([self.id].into(), "beginning a new ensemble", true),
             StartStep::TakeOver(members) => (members, "taking over the data", false),
@@ -76,10 +76,10 @@ impl ChartPod {
             volumes: self.files.inspect_volumes()?,
             awaits_restore: self.files.awaits_restore()?,
             earlier_servers: self.files.read_earlier_servers()?,
-            claims: None,
+            pvcs: None,
         };
-        if rule(&facts) == StartStep::ReadClaims {
-            facts.claims = Some(self.find_claims(facts.podless_ids()).await?);
+        if rule(&facts) == StartStep::ReadPvcs {
+            facts.pvcs = Some(self.find_pvcs(facts.podless_ids()).await?);
         }
         Ok(rule(&facts))
     }

@@ -278,7 +278,7 @@ async fn a_temporary_acl_is_narrow_and_a_signal_does_not_leave_it_behind() {
         let sent = proxy.wait_for_request(OpCode::MULTI);
         let child = command.kill_on_drop(true).spawn().unwrap();
         with_hang_timeout(sent).await;
-        let held = proxy.hold_frames(Direction::ToClient);
+        let held = proxy.pause_frames(Direction::ToClient);
         let created = async { while zk.exists("/q").await.unwrap().is_none() {} };
         with_hang_timeout(created).await;
         let temporary = zk.get_acl("/q").await.unwrap().0.pop().unwrap();

@@ -208,7 +208,7 @@ async fn the_command_has_time_to_end_after_the_connection_is_lost() {
     let line = format!("--server {address} --timeout 16s lock /held");
     let (mut child, _out) = start_script(&server, &line, &script).await;
     let _cut =
-        [Direction::ToServer, Direction::ToClient].map(|direction| proxy.hold_frames(direction));
+        [Direction::ToServer, Direction::ToClient].map(|direction| proxy.pause_frames(direction));
     let next = server.client().await.unwrap();
     let mutex = Mutex::new(&next, "/held");
     let guard = mutex.lock().await.unwrap();

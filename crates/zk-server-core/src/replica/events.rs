@@ -24,7 +24,7 @@ use zk_proto::{EventType, KeeperState, Perms, ReplyHeader, Response, WatcherEven
 use super::Replica;
 use super::watch_table::WatchListId;
 use crate::scheduler::cost::{ITEM_STEPS, lookup_steps};
-use crate::scheduler::memory::HeldBytes;
+use crate::scheduler::memory::RetainedBytes;
 use crate::session::ConnSlot;
 use crate::tree::{SharedAcl, ZnodeChange, ZnodeChangeKind};
 use crate::{Effect, WatchNotification};
@@ -55,7 +55,7 @@ struct NumberedEvent {
 struct ListEvents {
     list: WatchListId,
     events: Vec<NumberedEvent>,
-    bytes: HeldBytes,
+    bytes: RetainedBytes,
 }
 
 /// Something that a connection still has to send. The greatest one is next.
@@ -69,7 +69,7 @@ pub(crate) struct PendingOutput {
 enum OutputItem {
     /// The events of a list from this index on.
     Cursor(Arc<ListEvents>, usize),
-    Answer(Box<(ReplyHeader, Response, HeldBytes)>),
+    Answer(Box<(ReplyHeader, Response, RetainedBytes)>),
 }
 
 impl PendingOutput {
@@ -152,7 +152,7 @@ impl Replica {
             let bytes = size_of::<ListEvents>() + events.iter().map(size).sum::<usize>();
             self.steps += ITEM_STEPS + events.len();
             events_max = events_max.max(events.len());
-            let bytes = self.held_bytes.hold(bytes);
+            let bytes = self.retained_bytes.track(bytes);
             let events = Arc::new(ListEvents {
                 list,
                 events,
@@ -183,7 +183,7 @@ impl Replica {
             return self.send_reply(slot, header, response);
         }
         self.events.last_number += 1;
-        let bytes = self.held_bytes.hold(response.size_bytes());
+        let bytes = self.retained_bytes.track(response.size_bytes());
         let item = OutputItem::Answer(Box::new((header, response, bytes)));
         self.push_output(slot, self.events.last_number, item);
     }

@@ -54,7 +54,7 @@ use crate::history::snapshot_schedule::{SnapshotSchedule, TreeSize};
 use crate::history::voter_rank::VoterRank;
 use crate::replica::watch_table::WatchTable;
 use crate::scheduler::Scheduler;
-use crate::scheduler::memory::HeldBytesTotal;
+use crate::scheduler::memory::RetainedBytesTotal;
 use crate::session::ConnSlot;
 use crate::session::ids::SessionIdGenerator;
 use crate::session::table::{OpenSession, SessionTable};
@@ -110,7 +110,7 @@ pub(crate) struct Replica {
     /// The [steps](crate::scheduler::cost) of all work so far, except for ACLs.
     pub(crate) steps: usize,
     /// The memory of unsent events, answers and unfinished replies.
-    held_bytes: HeldBytesTotal,
+    retained_bytes: RetainedBytesTotal,
 }
 
 impl Replica {
@@ -153,7 +153,7 @@ impl Replica {
             leader_change: None,
             scheduler: Scheduler::new(config.turn_steps, config.long_write_steps, now.monotonic),
             steps: 0,
-            held_bytes: HeldBytesTotal::default(),
+            retained_bytes: RetainedBytesTotal::default(),
             tree,
             tail,
             has_tree: true,
@@ -238,7 +238,7 @@ impl Replica {
         self.has_tree && !self.is_applying_long_txn()
     }
 
-    /// The state after the last applied transaction, as a snapshot holds it.
+    /// The state after the last applied transaction, as a snapshot contains it.
     pub(crate) fn snapshot_view(&self) -> SnapshotView {
         assert!(self.has_tree, "a placeholder must never become a snapshot");
         SnapshotView {
@@ -311,9 +311,9 @@ impl Replica {
         counters
     }
 
-    pub(crate) fn held_bytes(&self) -> usize {
+    pub(crate) fn retained_bytes(&self) -> usize {
         let outputs = self.events.pending_outputs * size_of::<PendingOutput>();
-        self.held_bytes.get() + outputs + self.watches.total_bytes()
+        self.retained_bytes.get() + outputs + self.watches.total_bytes()
     }
 
     pub(crate) fn client_load(&self, slot: ConnSlot) -> ClientLoad {
@@ -324,7 +324,7 @@ impl Replica {
             .map_or(0, |paused| paused.bytes.get());
         ClientLoad {
             work_us_per_second: queue.work_us_per_second(self.scheduler.now()),
-            held_bytes: reply + queue.output_bytes + self.watches.bytes(slot),
+            retained_bytes: reply + queue.output_bytes + self.watches.bytes(slot),
         }
     }
 

@@ -19,7 +19,7 @@ use super::long_read::LongRead;
 use super::page::PageRead;
 use super::queue::{DeferredRequest, RequestAction};
 use super::watch_requests::ResentWatches;
-use crate::scheduler::memory::HeldBytes;
+use crate::scheduler::memory::RetainedBytes;
 use crate::scheduler::{FORCED_STEPS_MAX, WaitReason};
 use crate::session::ConnSlot;
 use crate::{CloseReason, Effect};
@@ -32,7 +32,7 @@ pub(crate) struct PausedRequest {
     zxid: Zxid,
     work: RemainingWork,
     /// The size of the reply so far.
-    pub(super) bytes: HeldBytes,
+    pub(super) bytes: RetainedBytes,
 }
 
 /// The remaining work of a request.
@@ -182,7 +182,7 @@ impl Replica {
             RemainingWork::Read(read) => read.pause(&self.tree),
             RemainingWork::Page(read) => read.pause(&self.tree),
         };
-        let bytes = self.held_bytes.hold(bytes);
+        let bytes = self.retained_bytes.track(bytes);
         self.conns.get_mut(slot).queue.paused_request = Some(Box::new(PausedRequest {
             xid,
             zxid,

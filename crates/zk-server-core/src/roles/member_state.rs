@@ -314,8 +314,8 @@ impl MemberState {
     }
 
     /// Handles a digest that differs from the leader's. The leader may be the wrong one, and this
-    /// tree may hold an acknowledged write, so the server keeps it. Once this has happened under so
-    /// many leaders that they are a quorum, the server leaves its role and requests a snapshot.
+    /// tree may contain an acknowledged write, so the server keeps it. Once this has happened under
+    /// so many leaders that they are a quorum, the server leaves its role and requests a snapshot.
     pub(crate) fn on_digest_mismatch(&mut self, leader: ServerId, zxid: Zxid) -> RoleResult {
         self.digest_mismatch_leaders.insert(leader);
         if !(self.membership.quorums())
@@ -398,7 +398,7 @@ impl MemberState {
         }
     }
 
-    /// Writes the active membership to the znode that clients read. If the znode already holds a
+    /// Writes the active membership to the znode that clients read. If the znode already contains a
     /// proposed membership from the history, it stays: a server that receives this state must know
     /// the proposal.
     pub(crate) fn write_config_node(&self, replica: &mut Replica, now: InputTime) {

@@ -3,36 +3,36 @@
 use alloc::sync::Arc;
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// The sum of all its [`HeldBytes`] that still exist.
+/// The sum of all its [`RetainedBytes`] that still exist.
 #[derive(Debug, Default)]
-pub(crate) struct HeldBytesTotal(Arc<AtomicUsize>);
+pub(crate) struct RetainedBytesTotal(Arc<AtomicUsize>);
 
-impl HeldBytesTotal {
+impl RetainedBytesTotal {
     pub(crate) fn get(&self) -> usize {
         self.0.load(Relaxed)
     }
 
-    pub(crate) fn hold(&self, bytes: usize) -> HeldBytes {
+    pub(crate) fn track(&self, bytes: usize) -> RetainedBytes {
         self.0.fetch_add(bytes, Relaxed);
         let total = Arc::clone(&self.0);
-        HeldBytes { total, bytes }
+        RetainedBytes { total, bytes }
     }
 }
 
 /// The size of the value that owns it. It counts in the total until it is dropped.
 #[derive(Debug)]
-pub(crate) struct HeldBytes {
+pub(crate) struct RetainedBytes {
     total: Arc<AtomicUsize>,
     bytes: usize,
 }
 
-impl HeldBytes {
+impl RetainedBytes {
     pub(crate) const fn get(&self) -> usize {
         self.bytes
     }
 }
 
-impl Drop for HeldBytes {
+impl Drop for RetainedBytes {
     fn drop(&mut self) {
         self.total.fetch_sub(self.bytes, Relaxed);
     }

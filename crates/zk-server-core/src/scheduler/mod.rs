@@ -57,8 +57,8 @@ pub(crate) struct Scheduler {
     waiting_for_txns: BTreeMap<ConnId, usize>,
     waiting_for_time: BTreeSet<(Duration, ConnId)>,
     long_writes: LongWriteThrottle,
-    /// Whether the caller has sent [`Input::HoldWrites`].
-    holds_writes: bool,
+    /// Whether the caller has sent [`Input::Backpressure`].
+    has_backpressure: bool,
     /// Inputs that may prepare or apply transactions, and wait for the earlier ones.
     postponed_inputs: VecDeque<Input>,
     /// Whether the role has stopped before it applied all committed transactions.
@@ -76,7 +76,7 @@ impl Scheduler {
             waiting_for_txns: BTreeMap::new(),
             waiting_for_time: BTreeSet::new(),
             long_writes: LongWriteThrottle::new(long_write_steps),
-            holds_writes: false,
+            has_backpressure: false,
             postponed_inputs: VecDeque::new(),
             is_role_paused: false,
             txn_steps_end: turn_steps,
@@ -217,7 +217,7 @@ impl Scheduler {
         has_long_txn: bool,
     ) -> Result<(), WaitReason> {
         self.long_writes.on_requested(write);
-        if has_long_txn || self.holds_writes || self.long_writes.blocks(write) {
+        if has_long_txn || self.has_backpressure || self.long_writes.blocks(write) {
             return Err(WaitReason::Txns);
         }
         self.long_writes.on_admitted(write, self.now);
@@ -229,8 +229,8 @@ impl Scheduler {
             .on_answered(session, answer_number, self.now);
     }
 
-    pub(crate) fn set_backpressure(&mut self, holds_writes: bool) {
-        self.holds_writes = holds_writes;
+    pub(crate) fn set_backpressure(&mut self, has_backpressure: bool) {
+        self.has_backpressure = has_backpressure;
     }
 
     pub(crate) const fn txn_steps_end(&self) -> usize {

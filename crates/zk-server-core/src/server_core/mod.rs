@@ -117,8 +117,8 @@ impl Core {
                     replica.wake(slot);
                 }
             }
-            Input::HoldWrites(holds) => {
-                replica.scheduler.set_backpressure(holds);
+            Input::Backpressure(is_on) => {
+                replica.scheduler.set_backpressure(is_on);
                 replica.wake_txn_waiters();
             }
             Input::HostsResolved(hosts) => {
@@ -160,7 +160,7 @@ impl Core {
             }
             Input::Requests { .. }
             | Input::Written(_)
-            | Input::HoldWrites(_)
+            | Input::Backpressure(_)
             | Input::HostsResolved(_)
             | Input::Heartbeat { .. } => {
                 unreachable!("these inputs never wait")

@@ -266,8 +266,8 @@ impl Core {
 
     /// The memory of all watches, unsent events and unfinished replies, in bytes.
     #[must_use]
-    pub fn held_bytes(&self) -> usize {
-        self.replica.held_bytes()
+    pub fn retained_bytes(&self) -> usize {
+        self.replica.retained_bytes()
     }
 
     /// The work of the core since its start. A step takes about 0.05 µs.

@@ -1,5 +1,5 @@
-//! No client makes the others wait long, or makes the server hold much. These tests use the default
-//! size of a turn, and count steps and bytes.
+//! No client makes the others wait long, or makes the server retain much. These tests use the
+//! default size of a turn, and count steps and bytes.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -38,7 +38,7 @@ struct MeasuredHarness {
     lazy: BTreeSet<ConnId>,
     /// The most steps of one turn.
     turn_steps_max: usize,
-    held_bytes_max: usize,
+    retained_bytes_max: usize,
     event_count: usize,
     replies: Vec<(ConnId, Response)>,
     appended: Option<Zxid>,
@@ -60,7 +60,7 @@ impl MeasuredHarness {
             asked_at: None,
             lazy: BTreeSet::new(),
             turn_steps_max: 0,
-            held_bytes_max: 0,
+            retained_bytes_max: 0,
             event_count: 0,
             replies: Vec::new(),
             appended: None,
@@ -115,7 +115,7 @@ impl MeasuredHarness {
         self.turn_steps_max = self.turn_steps_max.max(core.steps_done() - steps_before);
         let waited = core.steps_done() - self.asked_at.unwrap();
         assert!(waited < PAUSE_STEPS_MAX, "{waited} steps");
-        self.held_bytes_max = self.held_bytes_max.max(core.held_bytes());
+        self.retained_bytes_max = self.retained_bytes_max.max(core.retained_bytes());
         for effect in core.drain_effects().collect::<Vec<_>>() {
             match effect {
                 Effect::Reply { conn, .. } if conn == self.bystander.conn => self.asked_at = None,
@@ -230,12 +230,12 @@ fn the_watchers_of_a_large_transaction_share_its_events() {
     measured.call(&writer, writes(40_000, 100));
     measured.call(&writer, Request::CloseSession);
     assert!((5 * 100_000..5 * 100_000 + 45 * 10_000).contains(&measured.event_count));
-    let bytes = measured.held_bytes_max;
+    let bytes = measured.retained_bytes_max;
     assert!(bytes < 10 << 20, "{bytes}");
     for watcher in watchers {
         measured.harness.server.drop_connection(watcher.conn);
     }
-    assert_eq!(measured.harness.server.held_bytes(), 0);
+    assert_eq!(measured.harness.server.retained_bytes(), 0);
 }
 
 #[test]
@@ -577,8 +577,8 @@ fn many_events_before_a_passed_read_do_not_close_its_connection() {
 fn held_writes_wait_while_reads_continue() {
     let mut measured = MeasuredHarness::new();
     let client = measured.connect();
-    for (holds, txns) in [(true, 0), (false, 2)] {
-        measured.input(Input::HoldWrites(holds));
+    for (is_on, txns) in [(true, 0), (false, 2)] {
+        measured.input(Input::Backpressure(is_on));
         measured.send(&client, [checks(1)]);
         assert_eq!(measured.outstanding_txns(), txns);
         assert_eq!(measured.asked_at, None);
@@ -662,10 +662,10 @@ proptest! {
             }
         }
         measured.run();
-        prop_assert!(measured.held_bytes_max < 32 << 20, "{}", measured.held_bytes_max);
+        prop_assert!(measured.retained_bytes_max < 32 << 20, "{}", measured.retained_bytes_max);
         for client in clients {
             measured.harness.server.drop_connection(client.conn);
         }
-        prop_assert_eq!(measured.harness.server.held_bytes(), 0);
+        prop_assert_eq!(measured.harness.server.retained_bytes(), 0);
     }
 }

@@ -25,7 +25,7 @@ pub struct JvmFlags {
 
 impl JvmFlags {
     /// Splits the text of `variable` into words. Apache's scripts split it at blanks, and keep
-    /// quotes and backslashes. Java lets quotes hold blanks, and keeps backslashes too.
+    /// quotes and backslashes. Java lets quotes contain blanks, and keeps backslashes too.
     ///
     /// # Errors
     ///

@@ -17,7 +17,7 @@ pub struct LimitsConfig {
     pub connections_per_address_max: Option<NonZeroU32>,
     /// `maxCnxns`: the connections from all addresses. `None` means no limit.
     pub connections_max: Option<NonZeroU32>,
-    /// `limits.memoryBytes`: the bytes that the server holds for all clients together. `None`
+    /// `limits.memoryBytes`: the bytes that the server uses for all clients together. `None`
     /// means a part of the memory of the container or the machine.
     pub memory_bytes_max: Option<NonZeroUsize>,
     /// `limits.treeBytes`: the memory of the tree. With `None`, it follows the available memory.

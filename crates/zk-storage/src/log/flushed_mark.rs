@@ -87,7 +87,7 @@ impl MarkStatus {
     }
 }
 
-/// The file that holds the mark.
+/// The file that contains the mark.
 #[derive(Debug)]
 pub(crate) struct MarkFile {
     path: PathBuf,

@@ -385,7 +385,7 @@ impl LogWriter {
             // A later TRUNC may come after weeks, and must verify the snapshot again.
             self.dirs.recovery_files.set_loaded_trailer(None);
         }
-        // Header and entries go into one write. If a crash interrupts it, the sector that holds
+        // Header and entries go into one write. If a crash interrupts it, the sector that contains
         // both is either complete or lost.
         let with_header =
             is_created.then(|| [&LogHeader::default().to_bytes()[..], &batch.entries].concat());

@@ -18,7 +18,7 @@ use crate::{FileSystem, IoError, IoOp, OpenMode, SinkError};
 const FILE_TERMINATOR: [u8; 5] = [0, 0, 0, 1, b'/'];
 /// Shorter files are not snapshots, as in Apache's server (`SnapStream`, 3.9.5).
 const FILE_BYTES_MIN: u64 = 10;
-/// The reader holds a longer part in memory only after it has verified the file's checksum. A
+/// The reader keeps a longer part in memory only after it has verified the file's checksum. A
 /// corrupt length could otherwise take gigabytes.
 const UNVERIFIED_PART_BYTES_MAX: usize = 8 << 20;
 

@@ -142,10 +142,10 @@ impl FaultProxy {
     }
 
     /// Holds all frames in `direction`, including pings, until the handle is dropped.
-    pub fn hold_frames(&self, direction: Direction) -> HoldFramesGuard {
+    pub fn pause_frames(&self, direction: Direction) -> PauseFramesGuard {
         self.state
-            .send_modify(|state| *state.frame_hold_count_mut(direction) += 1);
-        HoldFramesGuard {
+            .send_modify(|state| *state.frame_pause_count_mut(direction) += 1);
+        PauseFramesGuard {
             state: Arc::clone(&self.state),
             direction,
         }
@@ -242,7 +242,7 @@ impl FaultHandle {
 /// # zk_testkit::run_example(async |_, server| {
 /// # let proxy = server.proxy().await?;
 /// # let zk = zk_client::Client::connect(proxy.connect_string()).await?;
-/// let hold = proxy.hold_frames(Direction::ToServer);
+/// let hold = proxy.pause_frames(Direction::ToServer);
 /// let late = zk.set("/", "late").submit();
 /// server.client().await?.set("/", "early").await?;
 /// drop(hold);
@@ -252,15 +252,15 @@ impl FaultHandle {
 /// ```
 #[derive(Debug)]
 #[must_use = "dropping the handle releases the frames"]
-pub struct HoldFramesGuard {
+pub struct PauseFramesGuard {
     state: SharedProxyState,
     direction: Direction,
 }
 
-impl Drop for HoldFramesGuard {
+impl Drop for PauseFramesGuard {
     fn drop(&mut self) {
         self.state
-            .send_modify(|state| *state.frame_hold_count_mut(self.direction) -= 1);
+            .send_modify(|state| *state.frame_pause_count_mut(self.direction) -= 1);
     }
 }
 
@@ -343,7 +343,7 @@ async fn forward_word(
 ) -> io::Result<()> {
     let mut watching = open.state.subscribe();
     for direction in [Direction::ToServer, Direction::ToClient] {
-        let released = watching.wait_for(|state| state.frame_hold_count(direction) == 0);
+        let released = watching.wait_for(|state| state.frame_pause_count(direction) == 0);
         released.await.map_err(io::Error::other)?;
     }
     tokio::io::copy_bidirectional(client, server)
@@ -395,7 +395,7 @@ async fn forward_frames(
             let delay = open.state.borrow().delay(direction);
             tokio::time::sleep(delay).await;
             let released = watching
-                .wait_for(|state| state.frame_hold_count(direction) == 0)
+                .wait_for(|state| state.frame_pause_count(direction) == 0)
                 .await;
             drop(released.map_err(io::Error::other)?);
             let mut output = BytesMut::new();

@@ -102,7 +102,7 @@ impl ProxyState {
         Some(self.planned_faults.remove(at))
     }
 
-    pub(super) fn frame_hold_count(&self, direction: Direction) -> usize {
+    pub(super) fn frame_pause_count(&self, direction: Direction) -> usize {
         let [to_server, to_client] = self.hold_counts;
         match direction {
             Direction::ToServer => to_server,
@@ -110,7 +110,7 @@ impl ProxyState {
         }
     }
 
-    pub(super) fn frame_hold_count_mut(&mut self, direction: Direction) -> &mut usize {
+    pub(super) fn frame_pause_count_mut(&mut self, direction: Direction) -> &mut usize {
         let [to_server, to_client] = &mut self.hold_counts;
         match direction {
             Direction::ToServer => to_server,

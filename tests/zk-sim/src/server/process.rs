@@ -906,7 +906,9 @@ pub(super) fn describe_input(input: &Input) -> String {
         Input::Disconnected { conn, .. } => format!("disconnected {}", conn.0),
         Input::Flushed { zxid } => format!("flushed {zxid}"),
         Input::SnapshotWritten { zxid, .. } => format!("snapshot written {zxid}"),
-        Input::Written(_) | Input::HoldWrites(_) | Input::HostsResolved(_) => format!("{input:?}"),
+        Input::Written(_) | Input::Backpressure(_) | Input::HostsResolved(_) => {
+            format!("{input:?}")
+        }
         Input::Heartbeat {
             from, heartbeat, ..
         } => {

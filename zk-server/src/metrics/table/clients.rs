@@ -13,7 +13,7 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
     gauge("client_memory_bytes", |view| {
         Some(view.server.memory.used_bytes().into())
     })
-    .help("bytes that the server holds for its clients"),
+    .help("bytes that the server uses for its clients"),
     gauge("client_memory_limit_bytes", |view| {
         Some(view.server.memory.limit_bytes().into())
     })

@@ -2,11 +2,11 @@
 //! `s` serves, `e` is empty, `d` has data, `u` serves and finds another address, `-` does not
 //! answer. `*` is the pod that decides.
 
-use super::StartStep::{Begin, Join, ReadClaims, Run, TakeOver, Wait};
+use super::StartStep::{Begin, Join, ReadPvcs, Run, TakeOver, Wait};
 use super::VolumeContent::{EarlierServer, Empty, Member, OnlySnapshots, Restoring, Unknown};
 use super::WaitReason::{
     EarlierEnsemble, FirstPod, MissingLogs, NoRestore, NoTakeOver, PodWithData, Restore, SilentPod,
-    UnknownFile, UnusedClaim,
+    UnknownFile, UnusedPvc,
 };
 use super::*;
 use crate::pod::names::tests::ids;
@@ -14,28 +14,28 @@ use crate::pod::report::PodReport;
 
 #[test]
 fn an_empty_pod_joins_or_begins_only_if_no_data_may_exist() {
-    for (pods, claims, step) in [
+    for (pods, pvcs, step) in [
         ("*", &[][..], Begin),
         ("*ee", &[], Begin),
         ("*e-", &[], Wait(SilentPod(id(3)))),
         ("*de", &[], Wait(PodWithData(id(2)))),
-        ("*", &[2, 3], Wait(UnusedClaim(id(2)))),
-        ("*ee", &[5], Wait(UnusedClaim(id(5)))),
+        ("*", &[2, 3], Wait(UnusedPvc(id(2)))),
+        ("*ee", &[5], Wait(UnusedPvc(id(5)))),
         ("e*e", &[], Wait(FirstPod)),
         ("*-s", &[], Join(ids(&[3]))),
         ("ss*", &[4], Join(ids(&[1, 2]))),
     ] {
-        assert_eq!(decide_start(&facts(Empty, pods, claims)), step, "{pods}");
+        assert_eq!(decide_start(&facts(Empty, pods, pvcs)), step, "{pods}");
     }
 }
 
 #[test]
-fn the_claims_are_read_last_and_only_for_voters_without_a_pod() {
+fn the_pvcs_are_read_last_and_only_for_voters_without_a_pod() {
     let unread = |pods| StartFacts {
-        claims: None,
+        pvcs: None,
         ..facts(Empty, pods, &[])
     };
-    assert_eq!(decide_start(&unread("*ee")), ReadClaims);
+    assert_eq!(decide_start(&unread("*ee")), ReadPvcs);
     assert_eq!(decide_start(&unread("*e-")), Wait(SilentPod(id(3))));
     assert_eq!(unread("*ee").podless_ids(), ids(&[4, 5, 6, 7, 8, 9]));
 }
@@ -69,7 +69,7 @@ fn forged_reports_begin_no_ensemble_that_awaits_a_restore() {
 #[test]
 fn a_take_over_keeps_all_servers_that_may_have_data() {
     let three = || TakeOver(ids(&[1, 2, 3]));
-    for (earlier_servers, volumes, pods, claims, step) in [
+    for (earlier_servers, volumes, pods, pvcs, step) in [
         (3, EarlierServer, "*--", &[][..], three()),
         (3, EarlierServer, "d*dee", &[], three()),
         (3, EarlierServer, "ss*ss", &[], Join(ids(&[1, 2, 4, 5]))),
@@ -79,7 +79,7 @@ fn a_take_over_keeps_all_servers_that_may_have_data() {
         (1, EarlierServer, "*ee", &[], TakeOver(ids(&[1]))),
         (1, EarlierServer, "*dd", &[], Wait(PodWithData(id(2)))),
         (1, EarlierServer, "*e-", &[], Wait(SilentPod(id(3)))),
-        (1, EarlierServer, "*", &[2, 3], Wait(UnusedClaim(id(2)))),
+        (1, EarlierServer, "*", &[2, 3], Wait(UnusedPvc(id(2)))),
         (1, EarlierServer, "s*s", &[], Wait(NoTakeOver)),
         (3, OnlySnapshots, "*ss", &[], Wait(MissingLogs)),
         (3, Empty, "*ee", &[], Wait(EarlierEnsemble)),
@@ -87,7 +87,7 @@ fn a_take_over_keeps_all_servers_that_may_have_data() {
     ] {
         let facts = StartFacts {
             earlier_servers,
-            ..facts(volumes, pods, claims)
+            ..facts(volumes, pods, pvcs)
         };
         assert_eq!(decide_start(&facts), step, "{facts:?}");
     }
@@ -95,7 +95,7 @@ fn a_take_over_keeps_all_servers_that_may_have_data() {
 
 #[test]
 fn only_the_first_pod_of_an_empty_ensemble_restores() {
-    for (awaits_restore, volumes, pods, claims, step) in [
+    for (awaits_restore, volumes, pods, pvcs, step) in [
         (true, Empty, "*ee", &[][..], Begin),
         (true, Restoring, "*ee", &[], Begin),
         (false, Empty, "*ee", &[], Wait(NoRestore)),
@@ -104,11 +104,11 @@ fn only_the_first_pod_of_an_empty_ensemble_restores() {
         (true, EarlierServer, "*ee", &[], Wait(NoRestore)),
         (true, Empty, "*se", &[], Wait(PodWithData(id(2)))),
         (true, Empty, "*e-", &[], Wait(SilentPod(id(3)))),
-        (true, Empty, "*ee", &[4], Wait(UnusedClaim(id(4)))),
+        (true, Empty, "*ee", &[4], Wait(UnusedPvc(id(4)))),
     ] {
         let facts = StartFacts {
             awaits_restore,
-            ..facts(volumes, pods, claims)
+            ..facts(volumes, pods, pvcs)
         };
         assert_eq!(decide_restore(&facts), step, "{facts:?}");
     }
@@ -161,7 +161,7 @@ fn only_a_surplus_member_leaves() {
     }
 }
 
-fn facts(volumes: VolumeContent, pods: &str, claims: &[u8]) -> StartFacts {
+fn facts(volumes: VolumeContent, pods: &str, pvcs: &[u8]) -> StartFacts {
     let own = (1..).zip(pods.chars()).find(|(_, letter)| *letter == '*');
     StartFacts {
         own_id: id(own.unwrap().0),
@@ -169,7 +169,7 @@ fn facts(volumes: VolumeContent, pods: &str, claims: &[u8]) -> StartFacts {
         awaits_restore: false,
         earlier_servers: 0,
         reports: reports(pods),
-        claims: Some(ids(claims)),
+        pvcs: Some(ids(pvcs)),
     }
 }
 

@@ -186,7 +186,7 @@ impl LearnerHandler {
         }
     }
 
-    /// The packets that were held back, in order.
+    /// The packets that were buffered, in order.
     pub(in crate::roles) fn take_buffered_packets(&mut self) -> Vec<Bytes> {
         core::mem::take(&mut self.buffered_packets)
     }

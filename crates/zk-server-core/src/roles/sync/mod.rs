@@ -133,7 +133,7 @@ impl SyncSource<'_> {
     }
 
     /// Sends NEWLEADER after the committed history, and then the proposals that are not committed
-    /// yet. Later proposals and commits follow them. All of these are held back while the log is
+    /// yet. Later proposals and commits follow them. All of these are buffered while the log is
     /// read.
     fn send_new_leader(
         self,
@@ -180,7 +180,7 @@ impl SyncSource<'_> {
         learner.stage = LearnerStage::Syncing;
         let start = choose_log_start(learner.log(), common.map(|header| header.zxid));
         let Some(after) = start.filter(|_| has_diff) else {
-            // The snapshot contains the transactions that were held back, or they follow it. So no
+            // The snapshot contains the transactions that were buffered, or they follow it. So no
             // acknowledgement of them is due yet.
             learner.oldest_unacked = None;
             return self.send_snapshot(ctx, learner, link);

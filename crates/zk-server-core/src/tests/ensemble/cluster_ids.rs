@@ -205,10 +205,10 @@ fn empty_members_receive_the_only_copy_in_one_piece() {
     let mut ensemble = CoreEnsemble::with_old_data(0);
     ensemble.disk_mut(FIRST).status.tag = None;
     ensemble.wipe([SECOND, THIRD]);
-    ensemble.faults.holds_snapshots = true;
+    ensemble.faults.delays_snapshots = true;
     ensemble.start_all(ensemble.ids());
     ensemble.run_for(TICK);
-    assert_eq!(ensemble.held_snapshots.len(), 2);
+    assert_eq!(ensemble.delayed_snapshots.len(), 2);
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn empty_members_store_the_id_of_the_only_copy_together_with_its_data() {
     let mut ensemble = CoreEnsemble::with_old_data(0);
     ensemble.disk_mut(FIRST).status.tag.as_mut().unwrap().stage = HistoryStage::Unreplicated;
     ensemble.wipe([SECOND, THIRD]);
-    ensemble.faults.holds_snapshots = true;
+    ensemble.faults.delays_snapshots = true;
     ensemble.start_all(ensemble.ids());
     ensemble.run_for(TICK);
     let learner = ensemble.disk(SECOND);
@@ -326,11 +326,11 @@ fn an_interrupted_copy_between_two_voters_begins_again_at_once() {
     ensemble.connect_and_create(ensemble.leader(), "/old");
     ensemble.lose_power();
     ensemble.wipe([FIRST]);
-    ensemble.faults.holds_snapshots = true;
+    ensemble.faults.delays_snapshots = true;
     ensemble.start_all([FIRST, SECOND]);
     ensemble.run_for(Duration::from_secs(1));
-    assert_eq!(ensemble.held_snapshots.drain(..).count(), 1);
-    ensemble.faults.holds_snapshots = false;
+    assert_eq!(ensemble.delayed_snapshots.drain(..).count(), 1);
+    ensemble.faults.delays_snapshots = false;
     ensemble.restart(FIRST);
     ensemble.run_for(SETTLE_TIME);
     ensemble.assert_all_have("/old");

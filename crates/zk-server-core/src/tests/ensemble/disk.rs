@@ -176,8 +176,8 @@ impl CoreEnsemble {
 
     /// Searches a server's log for the transactions that a learner lacks.
     pub(super) fn read_log(&mut self, id: ServerId, link: QuorumLink, after: Zxid) {
-        if self.faults.holds_log_reads {
-            self.held_log_reads.push((id, link));
+        if self.faults.delays_log_reads {
+            self.delayed_log_reads.push((id, link));
             return;
         }
         let txns = self.disk(id).history();

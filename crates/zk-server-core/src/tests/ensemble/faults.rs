@@ -35,8 +35,8 @@ pub(super) struct InjectedFaults {
     pub(super) stalled_syncs: BTreeSet<ServerId>,
     /// This learner does not receive UPTODATE.
     pub(super) never_up_to_date: Option<ServerId>,
-    /// Snapshots stay in flight, in [`CoreEnsemble::held_snapshots`].
-    pub(super) holds_snapshots: bool,
+    /// Snapshots stay in flight, in [`CoreEnsemble::delayed_snapshots`].
+    pub(super) delays_snapshots: bool,
 
     /// Disks flush only when the test calls [`CoreEnsemble::flush`].
     pub(super) slow_disks: bool,
@@ -46,8 +46,9 @@ pub(super) struct InjectedFaults {
     pub(super) hanging_truncations: bool,
     /// No server finds the transactions in its log that a learner lacks.
     pub(super) purged_logs: bool,
-    /// Searches for such transactions have no answer. They are in [`CoreEnsemble::held_log_reads`].
-    pub(super) holds_log_reads: bool,
+    /// Searches for such transactions have no answer. They are in
+    /// [`CoreEnsemble::delayed_log_reads`].
+    pub(super) delays_log_reads: bool,
 
     /// Leaders do not accept reports of disconnects, like Apache's.
     pub(super) lacks_extensions: bool,

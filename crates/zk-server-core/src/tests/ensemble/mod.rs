@@ -90,11 +90,11 @@ struct CoreEnsemble {
     votes: VecDeque<(ServerId, ServerId, ElectionMessage)>,
     /// The data in flight on links, with its receivers.
     in_flight: VecDeque<(QuorumLink, ServerId, LinkData)>,
-    /// The snapshots that [`InjectedFaults::holds_snapshots`] has stopped.
-    held_snapshots: Vec<(QuorumLink, ServerId, LinkData)>,
-    /// The searches that [`InjectedFaults::holds_log_reads`] has stopped: the server that searches
+    /// The snapshots that [`InjectedFaults::delays_snapshots`] has stopped.
+    delayed_snapshots: Vec<(QuorumLink, ServerId, LinkData)>,
+    /// The searches that [`InjectedFaults::delays_log_reads`] has stopped: the server that searches
     /// its log, and the link to the learner.
-    held_log_reads: Vec<(ServerId, QuorumLink)>,
+    delayed_log_reads: Vec<(ServerId, QuorumLink)>,
     /// The transactions that were proposed on each link since NEWLEADER, until UPTODATE.
     proposed: BTreeMap<QuorumLink, BTreeSet<Zxid>>,
     /// The number of the newest link, connection or history.
@@ -175,8 +175,8 @@ impl CoreEnsemble {
             links: BTreeMap::new(),
             votes: VecDeque::new(),
             in_flight: VecDeque::new(),
-            held_snapshots: Vec::new(),
-            held_log_reads: Vec::new(),
+            delayed_snapshots: Vec::new(),
+            delayed_log_reads: Vec::new(),
             proposed: BTreeMap::new(),
             last_id: 0,
             roles_left: Vec::new(),

@@ -221,8 +221,8 @@ impl CoreEnsemble {
                 self.faults.lost_data.push((link, to, data))
             }
             LinkData::Packets(bytes) => self.deliver(link, to, &bytes),
-            LinkData::Snapshot(_) if self.faults.holds_snapshots => {
-                self.held_snapshots.push((link, to, data));
+            LinkData::Snapshot(_) if self.faults.delays_snapshots => {
+                self.delayed_snapshots.push((link, to, data));
             }
             LinkData::Snapshot(txns) => self.install_snapshot(to, txns),
             LinkData::Close => {

@@ -13,8 +13,8 @@ fn with_snapshots_only(voters: i64) -> CoreEnsemble {
 }
 
 impl CoreEnsemble {
-    fn take_held_snapshot(&mut self) -> (QuorumLink, ServerId, LinkData) {
-        let held = self.held_snapshots.pop();
+    fn take_delayed_snapshot(&mut self) -> (QuorumLink, ServerId, LinkData) {
+        let held = self.delayed_snapshots.pop();
         held.expect("the leader sends a snapshot")
     }
 
@@ -199,11 +199,11 @@ fn a_learner_does_not_acknowledge_the_transactions_in_a_snapshot() {
     let mut ensemble = CoreEnsemble::with_settings(3, 0, |settings| settings.recent_txns = 0);
     let (leader, late, mut client) = ensemble.kill_follower();
     ensemble.create(&mut client, "/a");
-    ensemble.faults.holds_log_reads = true;
+    ensemble.faults.delays_log_reads = true;
     ensemble.start(late);
     ensemble.run_until_idle();
     ensemble.create(&mut client, "/b");
-    let held = ensemble.held_log_reads.pop();
+    let held = ensemble.delayed_log_reads.pop();
     let (reader, link) = held.expect("the leader reads its log for the learner");
     assert_eq!(reader, leader);
     let read = QuorumInput::LogRead {
@@ -225,11 +225,11 @@ fn a_learner_that_loses_its_leader_after_a_snapshot_keeps_the_snapshot() {
     let mut ensemble = with_snapshots_only(3);
     let (leader, late, mut client) = ensemble.kill_follower();
     ensemble.create(&mut client, "/a");
-    ensemble.faults.holds_snapshots = true;
+    ensemble.faults.delays_snapshots = true;
     ensemble.start(late);
     ensemble.run_until_idle();
-    let (link, to, state) = ensemble.take_held_snapshot();
-    ensemble.faults.holds_snapshots = false;
+    let (link, to, state) = ensemble.take_delayed_snapshot();
+    ensemble.faults.delays_snapshots = false;
     let (zxid, record) = ensemble.disk(leader).log.last().cloned().unwrap();
     let packets = vec![FromLeader::Proposal { zxid, record }];
     ensemble.handle_quorum_input(late, QuorumInput::FromLeader { link, packets });
@@ -247,7 +247,7 @@ fn with_learner_that_awaits_a_snapshot() -> (CoreEnsemble, ServerId) {
     ensemble.connect_and_create(ensemble.leader(), "/a");
     let (_, late, mut client) = ensemble.kill_follower();
     ensemble.create(&mut client, "/b");
-    ensemble.faults.holds_snapshots = true;
+    ensemble.faults.delays_snapshots = true;
     ensemble.start_and_run(late, Duration::from_millis(100));
     (ensemble, late)
 }
@@ -270,7 +270,7 @@ fn a_learner_gives_up_its_tree_for_a_snapshot_and_does_not_use_the_placeholder()
 #[test]
 fn a_learner_whose_snapshot_breaks_off_votes_only_after_it_has_its_old_tree_again() {
     let (mut ensemble, late) = with_learner_that_awaits_a_snapshot();
-    let (link, ..) = ensemble.take_held_snapshot();
+    let (link, ..) = ensemble.take_delayed_snapshot();
     ensemble.break_link(link);
     ensemble.run_for(Duration::from_secs(1));
     assert_eq!(ensemble.core(late).leader(), None);
@@ -278,7 +278,7 @@ fn a_learner_whose_snapshot_breaks_off_votes_only_after_it_has_its_old_tree_agai
     let recovered = ensemble.disk(late).recover();
     ensemble.handle_quorum_input(late, QuorumInput::SnapshotAbandoned(recovered.into()));
     assert_eq!(ensemble.has_nodes(late, ["/a", "/b"]), [true, false]);
-    ensemble.faults.holds_snapshots = false;
+    ensemble.faults.delays_snapshots = false;
     ensemble.rejoin(late);
     ensemble.run_for(Duration::from_secs(2));
     assert!(ensemble.core(late).is_serving());
@@ -291,9 +291,9 @@ fn a_leader_waits_for_a_learner_that_makes_progress_with_its_snapshot() {
         let mut ensemble = with_snapshots_only(3);
         let (leader, late, mut client) = ensemble.kill_follower();
         ensemble.create(&mut client, "/missed");
-        ensemble.faults.holds_snapshots = true;
+        ensemble.faults.delays_snapshots = true;
         ensemble.start_and_run(late, Duration::from_millis(100));
-        let (link, to, state) = ensemble.take_held_snapshot();
+        let (link, to, state) = ensemble.take_delayed_snapshot();
         for n in 0..10 {
             if takes {
                 ensemble.handle_quorum_input(leader, QuorumInput::SnapshotProgress(link));
@@ -303,7 +303,7 @@ fn a_leader_waits_for_a_learner_that_makes_progress_with_its_snapshot() {
         }
         assert_eq!(ensemble.links.contains_key(&link), takes);
         if takes {
-            ensemble.faults.holds_snapshots = false;
+            ensemble.faults.delays_snapshots = false;
             ensemble.in_flight.push_back((link, to, state));
             ensemble.run_for(Duration::from_secs(1));
             assert!(ensemble.core(late).is_serving());
@@ -321,17 +321,17 @@ fn synchronized_followers_wait_for_a_learner_that_still_receives_a_snapshot() {
     let others = ensemble.followers();
     ensemble.lose_power();
     let started = [late, others[0], others[1]];
-    ensemble.faults.holds_snapshots = true;
+    ensemble.faults.delays_snapshots = true;
     ensemble.start_all(started);
     ensemble.run_for(TICK * 9);
-    let (link, to, state) = ensemble.take_held_snapshot();
+    let (link, to, state) = ensemble.take_delayed_snapshot();
     let (_, leader) = ensemble.links[&link];
     for _ in 0..5 {
         ensemble.handle_quorum_input(leader, QuorumInput::SnapshotProgress(link));
         ensemble.run_for(TICK * 9);
         assert_eq!(ensemble.roles_left, []);
     }
-    ensemble.faults.holds_snapshots = false;
+    ensemble.faults.delays_snapshots = false;
     ensemble.in_flight.push_back((link, to, state));
     ensemble.run_until_idle();
     for id in started {

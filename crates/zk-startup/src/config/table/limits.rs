@@ -42,8 +42,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("limits.memoryBytes", Extension, between(1 << 20, i64::MAX)).setter(
         None,
         |c, v| c.limits.memory_bytes_max = v.positive(),
-        "Most bytes that the server holds for all clients together. At the limit, it disconnects \
-         the largest client of the address that holds most. Not set, it is a quarter of \
+        "Most bytes that the server uses for all clients together. At the limit, it disconnects \
+         the largest client of the address that uses the most memory. Not set, it is a quarter of \
          the container's memory limit. Without such a limit, it is a quarter of the machine's \
          memory, and at most 512 MiB.",
     ),
