@@ -38,9 +38,9 @@ use zk_startup::{
     finish_job, write_snapshot,
 };
 use zk_storage::{
-    FinalState, HistoryReader, IoError, JobOutcome, LogPreparer, MARK_SYNC_IDLE_DELAY,
-    QuarantineKind, QuarantineStore, QuarantinedCopy, ReclaimOutcome, SnapshotError,
-    SnapshotFeedError, SnapshotStore, SpaceJob, SpaceReclaimer, StorageJob, StorageWorker,
+    HistoryReader, IoError, JobOutcome, LogPreparer, MARK_SYNC_IDLE_DELAY, QuarantineKind,
+    QuarantineStore, QuarantinedCopy, ReclaimOutcome, SnapshotError, SnapshotFeedError,
+    SnapshotStore, SpaceJob, SpaceReclaimer, StateToRescue, StorageJob, StorageWorker,
     VolumeReport,
 };
 
@@ -397,7 +397,7 @@ impl LogThread {
             .recv()
             .map_err(|_| "the loop has ended without a tree")?;
         let (snapshots, _lent) = self.borrow_snapshot_store()?;
-        let state = FinalState {
+        let state = StateToRescue {
             zxid: view.zxid,
             digest: Some(TxnDigest {
                 version: TxnDigest::VERSION,

@@ -65,7 +65,7 @@ pub(crate) fn run(args: &RestorePointsArgs, out: Printer) -> Result {
 
 /// Consecutive deletions of one session in the subtree, as `deleteall` sends them.
 #[derive(Debug)]
-struct Deletion {
+struct DeletionBatch {
     /// The last of the transactions.
     header: TxnHeader,
     /// Whether that transaction deleted the znode itself. Otherwise only descendants were deleted.
@@ -75,7 +75,7 @@ struct Deletion {
     zxid_before: Option<Zxid>,
 }
 
-impl Deletion {
+impl DeletionBatch {
     fn describe(&self, path: &str) -> TextOrJson {
         let TxnHeader { zxid, session, .. } = self.header;
         let time = format_time(self.header.time_ms);
@@ -109,8 +109,8 @@ struct DeletionSearch<'a> {
     /// The newest state that the search has passed.
     last_zxid: Option<Zxid>,
     /// The newest deletion of each session that may be in the middle of a `deleteall`.
-    in_progress: BTreeMap<SessionId, Deletion>,
-    found: Vec<Deletion>,
+    in_progress: BTreeMap<SessionId, DeletionBatch>,
+    found: Vec<DeletionBatch>,
 }
 
 impl DeletionSearch<'_> {
@@ -134,7 +134,7 @@ impl DeletionSearch<'_> {
             Some(earlier) => earlier.zxid_before,
             None => previous_zxid.filter(|&previous| previous < header.zxid),
         };
-        let deletion = Deletion {
+        let deletion = DeletionBatch {
             header,
             includes_top,
             zxid_before,
@@ -161,7 +161,7 @@ impl DeletionSearch<'_> {
 fn find_deletions(
     history: &StoredHistory,
     path: &str,
-) -> std::result::Result<Vec<Deletion>, zk_storage::IoError> {
+) -> std::result::Result<Vec<DeletionBatch>, zk_storage::IoError> {
     let mut search = DeletionSearch {
         path,
         last_zxid: history.oldest_snapshot()?,

@@ -48,7 +48,7 @@ pub use input::{
     QuorumLink, ResolvedHosts, SaslOutcome,
 };
 pub use roles::MemberSettings;
-pub use server_core::{Core, TreeRights};
+pub use server_core::{Core, TreePermissions};
 pub use session::passwords::SessionPasswords;
 pub use stats::{
     ChangeCounts, ClientLoad, CoreCounters, DigestSample, LearnerStatus, SessionInfo, WatchSummary,

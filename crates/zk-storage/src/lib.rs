@@ -76,8 +76,8 @@ pub use quarantine::{QuarantineKind, QuarantineStore, QuarantinedCopy};
 pub use recover::{RecoveredFrom, RecoveryReport, RecoverySink, SkippedSnapshot, TornTail};
 pub use restore_target::RestoreTarget;
 pub use snapshot::{
-    FinalState, SnapshotFile, SnapshotInstall, SnapshotPart, SnapshotReadError, SnapshotSource,
-    SnapshotStore, SnapshotTrailer, encode_snapshot_file, read_snapshot, send_snapshot,
+    SnapshotFile, SnapshotInstall, SnapshotPart, SnapshotReadError, SnapshotSource, SnapshotStore,
+    SnapshotTrailer, StateToRescue, encode_snapshot_file, read_snapshot, send_snapshot,
 };
 pub use space_reclaimer::{ReclaimOutcome, SpaceReclaimer};
 pub use storage::{RecoveredStorage, Storage};

@@ -7,7 +7,7 @@
 //!
 //! A file system blocks every commit of the log while it removes or cuts a long file: about 15 ms
 //! for 100 MB. Storage therefore never removes or cuts a long file in one step
-//! (`docs/adr/0005-space-given-back.md`).
+//! (`docs/adr/0005-reclaiming-space.md`).
 //!
 //! The new name of a purged file starts with `removed.`, so that no server reads it as a log or a
 //! snapshot.

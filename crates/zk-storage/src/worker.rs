@@ -31,9 +31,9 @@ use zk_proto::quorum::{EnsembleConfig, HistoryStatus, HistoryTag};
 use crate::quarantine::QuarantineReason;
 use crate::truncate::truncate_tail;
 use crate::{
-    Epochs, FinalState, InstallError, IoError, LogError, LogWriter, QuarantineKind, RecoverError,
+    Epochs, InstallError, IoError, LogError, LogWriter, QuarantineKind, RecoverError,
     RecoveredStorage, RecoveryReport, RecoverySink, SnapshotError, SnapshotInstall,
-    SnapshotReadError, SnapshotStore, SpaceJob, Storage, TruncateError,
+    SnapshotReadError, SnapshotStore, SpaceJob, StateToRescue, Storage, TruncateError,
 };
 
 /// The server sends [`StorageJob::SyncFlushedMark`] when nothing was appended for this long.
@@ -298,7 +298,7 @@ impl<H: WorkerHost> StorageWorker<H> {
     pub fn rescue(
         self,
         snapshots: &SnapshotStore,
-        state: FinalState<'_>,
+        state: StateToRescue<'_>,
         cause: &str,
     ) -> Result<(), InstallError> {
         match self.log.filter(|_| self.epochs.is_none()) {

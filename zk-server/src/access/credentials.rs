@@ -7,7 +7,7 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::request::Parts;
 use bytes::Bytes;
 use zk_proto::Auth;
-use zk_server_core::{ConnId, Core, TreeRights};
+use zk_server_core::{ConnId, Core, TreePermissions};
 use zk_tls::CertificateInfo;
 
 use super::policy::{Action, Caller, Entrance, Refusal, accepts_login, authorize, can_reach};
@@ -67,7 +67,7 @@ impl Credentials {
                 has_port_certificate: !connection.chain.is_empty(),
                 has_client_certificate: subject.is_some(),
                 has_required_login: accepts_login(&server.config, entrance, &schemes),
-                rights: TreeRights::default(),
+                rights: TreePermissions::default(),
             },
             proof: Proof::Http { subject, auth },
         }
@@ -93,7 +93,7 @@ impl Credentials {
                 has_port_certificate: has_certificate,
                 has_client_certificate: has_certificate,
                 has_required_login: accepts_login(&server.config, entrance, scheme.as_slice()),
-                rights: TreeRights::default(),
+                rights: TreePermissions::default(),
             },
             proof: Proof::Connection(handle.id),
         }
@@ -121,7 +121,7 @@ impl Credentials {
         let mut caller = self.caller;
         let rights = match &self.proof {
             Proof::Http { subject, auth } => {
-                let rights_with = |auth| core.tree_rights(self.peer, subject.as_deref(), auth);
+                let rights_with = |auth| core.tree_permissions(self.peer, subject.as_deref(), auth);
                 let rights = auth.as_ref().and_then(|auth| rights_with(Some(auth)));
                 match action {
                     // These need the header, as in Apache's server. A page of another site cannot
@@ -132,7 +132,7 @@ impl Credentials {
                 }
             }
             Proof::Connection(conn) => {
-                let rights = core.tree_rights_of_connection(*conn);
+                let rights = core.tree_permissions_of_connection(*conn);
                 caller.has_required_login = rights.is_some();
                 rights
             }

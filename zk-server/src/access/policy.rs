@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use zk_server_core::TreeRights;
+use zk_server_core::TreePermissions;
 use zk_tls::ClientAuth;
 
 use crate::config::{Config, ConsoleMode};
@@ -58,7 +58,7 @@ pub(super) struct Caller {
     pub(super) has_client_certificate: bool,
     /// Whether it has authenticated with one of the required schemes, if there are any.
     pub(super) has_required_login: bool,
-    pub(super) rights: TreeRights,
+    pub(super) rights: TreePermissions,
 }
 
 /// The reason why a caller may not do something.

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _};
 
-use zk_server_core::TreeRights;
+use zk_server_core::TreePermissions;
 use zk_tls::ClientAuth;
 
 use super::policy::{Action, Caller, Entrance, accepts_login, authorize, can_reach};
@@ -224,7 +224,7 @@ fn caller_with(config: &Config, port: &Port, entrance: Entrance, names: &[&str])
         has_port_certificate: has_certificate,
         has_client_certificate,
         has_required_login: accepts_login(config, entrance, names),
-        rights: TreeRights {
+        rights: TreePermissions {
             is_super: names.contains(&"super"),
             owns_root: names.contains(&"root"),
             administers_every_znode: names.contains(&"all") || (has_acls && config.core.skip_acl),

@@ -15,7 +15,7 @@ const CHECKED_ACL_ENTRIES_MAX: usize = 10_000;
 
 /// The rights that the ACLs give a caller over the whole tree. The default has none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct TreeRights {
+pub struct TreePermissions {
     /// The caller has proved that it is a super user.
     pub is_super: bool,
     /// The caller has all permissions on `/`, and nobody administers `/` without credentials.
@@ -28,31 +28,31 @@ impl Core {
     /// The rights of a caller that connects from `peer` with the certificate of `subject`, and
     /// presents `auth`. Returns `None` if the server does not accept `auth`.
     #[must_use]
-    pub fn tree_rights(
+    pub fn tree_permissions(
         &self,
         peer: IpAddr,
         subject: Option<&str>,
         auth: Option<&Auth>,
-    ) -> Option<TreeRights> {
+    ) -> Option<TreePermissions> {
         let policy = &self.replica.policy;
         let mut who = policy.identities_of(peer, subject.map(Into::into));
         if let Some(auth) = auth {
             policy.authenticate(&mut who, auth).ok()?;
         }
-        Some(self.tree_rights_of(&who))
+        Some(self.tree_permissions_of(&who))
     }
 
     /// The rights of the identities that a client has proved on its connection so far. Returns
     /// `None` if the connection is closed, or lacks a required login.
     #[must_use]
-    pub fn tree_rights_of_connection(&self, conn: ConnId) -> Option<TreeRights> {
+    pub fn tree_permissions_of_connection(&self, conn: ConnId) -> Option<TreePermissions> {
         let conns = &self.replica.conns;
         let who = &conns.get(conns.slot_of(conn)?).identities;
         let is_served = self.replica.policy.has_required_auth(who);
-        is_served.then(|| self.tree_rights_of(who))
+        is_served.then(|| self.tree_permissions_of(who))
     }
 
-    fn tree_rights_of(&self, who: &Identities) -> TreeRights {
+    fn tree_permissions_of(&self, who: &Identities) -> TreePermissions {
         let policy = &self.replica.policy;
         let root = self.replica.tree.get("/");
         let root = root.expect("every tree has a root").acl();
@@ -69,7 +69,7 @@ impl Core {
             matches!(&*entry.id.scheme, "world" | "ip") && entry.perms.intersects(Perms::ADMIN)
         };
         let is_root_open = policy.ignores_acls(who) || root.is_empty() || root.iter().any(is_open);
-        TreeRights {
+        TreePermissions {
             is_super: who.is_super,
             owns_root: has_all_permissions && !is_root_open,
             administers_every_znode: has_all_permissions && self.administers_every_znode(who),

@@ -28,7 +28,7 @@ use crate::{
     LocalSessions, PreparedAnswer, SnapshotView,
 };
 
-pub use admin::TreeRights;
+pub use admin::TreePermissions;
 
 /// The core of a server. The [crate](crate) documentation describes how to drive it.
 #[derive(Debug)]

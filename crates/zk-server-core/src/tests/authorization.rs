@@ -20,7 +20,7 @@ use super::{
     get_ephemerals_request, reconfig_request, remove_watches_request, set_acl_request, set_data_op,
     set_data_request, strings, sync_request,
 };
-use crate::{AuthConfig, CoreConfig, Effect, TreeRights};
+use crate::{AuthConfig, CoreConfig, Effect, TreePermissions};
 
 /// The parent and the znode. Both have the same ACL.
 const PARENT: &str = "/p";
@@ -415,13 +415,15 @@ fn only_an_administrator_of_every_znode_has_access_to_a_snapshot() {
         for perms in [Perms::READ | Perms::WRITE, Perms::ADMIN] {
             let fixture = AclFixture::new(perms.0, granted, false);
             let core = &fixture.harness.server;
-            let expected = TreeRights {
+            let expected = TreePermissions {
                 administers_every_znode: is_held && perms == Perms::ADMIN,
-                ..TreeRights::default()
+                ..TreePermissions::default()
             };
-            let rights = core.tree_rights_of_connection(fixture.requester.conn);
+            let rights = core.tree_permissions_of_connection(fixture.requester.conn);
             assert_eq!(rights, Some(expected), "{granted:?} with {perms:?}");
-            let rights = core.tree_rights_of_connection(fixture.admin.conn).unwrap();
+            let rights = core
+                .tree_permissions_of_connection(fixture.admin.conn)
+                .unwrap();
             assert!(rights.is_super && rights.administers_every_znode);
         }
     }

@@ -5,7 +5,7 @@
     reason = "the pages are files of the repository"
 )]
 
-use super::key::{ConfigKey, KeySource, KeySupport};
+use super::key::{ConfigKey, KeyHandling, KeySource};
 use super::table::{self, KEY_GROUPS};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -54,11 +54,11 @@ fn the_compatibility_page_shows_the_other_keys() {
     let page = fs::read_to_string(&path).unwrap();
     let (written_part, _) = page.split_once(GENERATED_MARK).unwrap();
     let refused = render_by_reason(|status| match status {
-        KeySupport::Refused(accepted) => Some(accepted),
+        KeyHandling::Refused(accepted) => Some(accepted),
         _ => None,
     });
     let without_effect = render_by_reason(|status| match status {
-        KeySupport::NoEffect(accepted) => Some(accepted),
+        KeyHandling::NoEffect(accepted) => Some(accepted),
         _ => None,
     });
     let text = format!(
@@ -128,7 +128,7 @@ fn render_entry(key: &ConfigKey) -> String {
         KeySource::Extension => Some("own"),
     };
     facts.extend(source.map(str::to_owned));
-    if key.status == KeySupport::EnsembleOnly {
+    if key.status == KeyHandling::EnsembleOnly {
         facts.push("ensemble".to_owned());
     }
     let (name, facts) = (render_name(key), facts.join("; "));
@@ -136,7 +136,7 @@ fn render_entry(key: &ConfigKey) -> String {
 }
 
 /// Lists the keys for whose status `accepted_values` returns values, with one entry per reason.
-fn render_by_reason(accepted_values: fn(KeySupport) -> Option<&'static [&'static str]>) -> String {
+fn render_by_reason(accepted_values: fn(KeyHandling) -> Option<&'static [&'static str]>) -> String {
     let mut names_by_reason = BTreeMap::<_, Vec<_>>::new();
     for key in table::keys() {
         let Some(accepted) = accepted_values(key.status) else {
@@ -167,5 +167,8 @@ fn render_name(key: &ConfigKey) -> String {
 }
 
 fn has_effect(key: &ConfigKey) -> bool {
-    matches!(key.status, KeySupport::Supported | KeySupport::EnsembleOnly)
+    matches!(
+        key.status,
+        KeyHandling::Supported | KeyHandling::EnsembleOnly
+    )
 }

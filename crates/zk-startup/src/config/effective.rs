@@ -1,6 +1,6 @@
 //! The effective configuration, which `zk-server check` prints for people and scripts.
 
-use super::key::{ConfigKey, KeySupport};
+use super::key::{ConfigKey, KeyHandling};
 use super::origin::SettingOrigin;
 use super::settings::Setting;
 use super::table;
@@ -68,7 +68,7 @@ impl EffectiveConfig {
                 .iter()
                 .filter(|setting| setting.key.name == key.name)
                 .peekable();
-            if given.peek().is_none() && key.status == KeySupport::Supported {
+            if given.peek().is_none() && key.status == KeyHandling::Supported {
                 add_row(key.name, key.default_text(), &SettingOrigin::Default);
             }
             for setting in given {

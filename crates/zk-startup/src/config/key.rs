@@ -16,7 +16,7 @@ pub(super) struct ConfigKey {
     /// The format of its value.
     pub(super) format: ValueFormat,
     /// How this server treats the key.
-    pub(super) status: KeySupport,
+    pub(super) status: KeyHandling,
     /// The field that receives the value. The field's default is the key's default.
     pub(super) field: Option<FieldSelector>,
     /// Makes changes that are more than a write to one field. It runs after that write.
@@ -56,7 +56,7 @@ pub(super) enum KeySource {
 
 /// How this server treats a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum KeySupport {
+pub(super) enum KeyHandling {
     /// The server applies the value.
     Supported,
     /// A member of an ensemble applies the value. A server that runs alone only checks its format.
@@ -88,7 +88,7 @@ pub(super) const fn key(name: &'static str, source: KeySource, format: ValueForm
         name,
         source,
         format,
-        status: KeySupport::Supported,
+        status: KeyHandling::Supported,
         field: None,
         setter: None,
         default: None,
@@ -103,7 +103,7 @@ pub(super) const fn ensemble_key(
     format: ValueFormat,
 ) -> ConfigKey {
     let mut row = key(name, source, format);
-    row.status = KeySupport::EnsembleOnly;
+    row.status = KeyHandling::EnsembleOnly;
     row
 }
 
@@ -162,7 +162,7 @@ impl ConfigKey {
         accepted: &'static [&'static str],
         reason: &'static str,
     ) -> Self {
-        self.status = KeySupport::Refused(accepted);
+        self.status = KeyHandling::Refused(accepted);
         self.described(accepted.first().copied(), reason)
     }
 
@@ -227,8 +227,8 @@ impl ConfigKey {
     /// Whether `value` describes what the server does in any case.
     pub(super) fn matches_fixed_behavior(&self, value: &SettingValue) -> bool {
         match self.status {
-            KeySupport::Supported | KeySupport::EnsembleOnly => true,
-            KeySupport::Refused(accepted) | KeySupport::NoEffect(accepted) => accepted
+            KeyHandling::Supported | KeyHandling::EnsembleOnly => true,
+            KeyHandling::Refused(accepted) | KeyHandling::NoEffect(accepted) => accepted
                 .iter()
                 .any(|text| self.parse_value(text).as_ref() == Some(value)),
         }
@@ -237,7 +237,7 @@ impl ConfigKey {
     /// Whether every output must hide the value of `name`. The server does not know the keys of a
     /// family without effect, so each of them may be a secret.
     pub(super) fn is_secret(&self, name: &str) -> bool {
-        let is_unknown = self.is_prefix() && matches!(self.status, KeySupport::NoEffect(_));
+        let is_unknown = self.is_prefix() && matches!(self.status, KeyHandling::NoEffect(_));
         is_unknown || self.format.is_secret() || name.to_ascii_lowercase().ends_with("password")
     }
 

@@ -6,7 +6,7 @@ use zk_server_core::SessionPasswords;
 use zk_tls::ClientAuth;
 
 use super::error::{ConfigError, invalid};
-use super::key::KeySupport;
+use super::key::KeyHandling;
 use super::resolve::SettingsResolver;
 use super::settings::Setting;
 use super::table::{ENSEMBLE_PROVIDER, SASL_PROVIDER, X509_PROVIDER, is_tls_key};
@@ -79,7 +79,7 @@ impl SettingsResolver<'_> {
             origin,
         } in &self.list
         {
-            if !matches!(key.status, KeySupport::Refused(_)) || key.matches_fixed_behavior(value) {
+            if !matches!(key.status, KeyHandling::Refused(_)) || key.matches_fixed_behavior(value) {
                 continue;
             }
             if uses_tls(config) || !is_tls_key(key) {

@@ -3,7 +3,7 @@
 use super::effective::EffectiveConfig;
 use super::error::{ConfigError, invalid};
 use super::format::ValueFormat;
-use super::key::KeySupport;
+use super::key::KeyHandling;
 use super::load::{ConfigSources, LoadedConfig};
 use super::membership_files::{own_line_path, proposed_file_path};
 use super::origin::SettingOrigin;
@@ -338,7 +338,7 @@ impl SettingsResolver<'_> {
 
     fn warn_of_ensemble_keys(&self, warnings: &mut Vec<String>) {
         let is_tuning = |setting: &&Setting| {
-            setting.key.status == KeySupport::EnsembleOnly
+            setting.key.status == KeyHandling::EnsembleOnly
                 && setting.key.format != ValueFormat::Server
         };
         let keys: Vec<_> = self

@@ -6,7 +6,7 @@
 use super::error::{ConfigError, invalid};
 use super::format::{ANY_INT, SettingValue, ValueFormat};
 use super::jvm_flags::{JvmFlags, hide_value_in_key};
-use super::key::{ConfigKey, KeySource, KeySupport, PROPERTY_PREFIX};
+use super::key::{ConfigKey, KeyHandling, KeySource, PROPERTY_PREFIX};
 use super::load::ConfigSources;
 use super::origin::SettingOrigin;
 use super::properties;
@@ -261,9 +261,9 @@ impl RawSetting {
         let is_read = self.key.is_read_by_apache(&self.origin, self.has_prefix);
         let is_flag = self.key.source == KeySource::Flag && !self.has_prefix;
         match self.key.status {
-            KeySupport::Supported | KeySupport::EnsembleOnly => !is_read && !is_flag,
-            KeySupport::Refused(_) => !is_read,
-            KeySupport::NoEffect(_) => false,
+            KeyHandling::Supported | KeyHandling::EnsembleOnly => !is_read && !is_flag,
+            KeyHandling::Refused(_) => !is_read,
+            KeyHandling::NoEffect(_) => false,
         }
     }
 
@@ -284,7 +284,7 @@ impl RawSetting {
         let (key, origin, spelling) = (self.key, &self.origin, &self.spelling);
         let mut value = key.parse_value(&self.text);
         let is_refused_by_apache = value.is_none() && key.source == KeySource::File;
-        if matches!(key.status, KeySupport::NoEffect(_)) && !is_refused_by_apache {
+        if matches!(key.status, KeyHandling::NoEffect(_)) && !is_refused_by_apache {
             if !value
                 .as_ref()
                 .is_some_and(|value| key.matches_fixed_behavior(value))

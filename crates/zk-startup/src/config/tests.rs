@@ -7,7 +7,7 @@ mod refusals;
 mod servers;
 mod warnings;
 
-use super::key::{ConfigKey, KeySource, KeySupport};
+use super::key::{ConfigKey, KeyHandling, KeySource};
 use super::table;
 use super::*;
 use std::io;

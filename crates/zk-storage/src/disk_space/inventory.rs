@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use zk_proto::Zxid;
 
-use super::policy::{Deletion, SpaceNeed, SpaceUsage, choose_deletions};
+use super::policy::{DeletableFiles, SpaceNeed, SpaceUsage, choose_deletions};
 use super::volumes::Volumes;
 use crate::directories::DataDirectories;
 use crate::log::next_log::{next_log_path, remove_next_log};
@@ -73,12 +73,12 @@ impl<'a> FileInventory<'a> {
         let mut deleted = Vec::new();
         for deletion in choose_deletions(&self.usage, need) {
             match deletion {
-                Deletion::PurgedFiles => deleted.extend(delete_purged_files(dirs)?),
-                Deletion::NextLog => {
+                DeletableFiles::PurgedFiles => deleted.extend(delete_purged_files(dirs)?),
+                DeletableFiles::NextLog => {
                     remove_next_log(dirs)?;
                     deleted.push(next_log_path(dirs));
                 }
-                Deletion::Copy(id) => {
+                DeletableFiles::Copy(id) => {
                     let store = dirs.quarantine_store();
                     let copy = store.describe(id)?;
                     let path = copy.data_dir.display();
@@ -86,7 +86,7 @@ impl<'a> FileInventory<'a> {
                     store.remove(&copy)?;
                     deleted.push(copy.data_dir);
                 }
-                Deletion::HistoryBefore(oldest_kept) => {
+                DeletableFiles::HistoryBefore(oldest_kept) => {
                     if let Some(zxid) = oldest_kept {
                         self.history.exclude_from(fs, zxid);
                     }

@@ -2,7 +2,7 @@
 
 use zk_proto::Zxid;
 
-use super::volumes::{Volume, VolumeBytes};
+use super::volumes::{VolumeBytes, VolumeRole};
 use crate::QuarantineKind;
 use crate::quarantine::CopyId;
 
@@ -17,7 +17,7 @@ pub(crate) enum SpaceNeed {
     /// The spare files must fit into their share.
     SpareShare,
     /// A write has found this volume full.
-    FullVolume(Volume),
+    FullVolume(VolumeRole),
     /// The obsolete history has reached its age.
     Purge,
     /// The server will make a quarantined copy of this kind.
@@ -54,18 +54,18 @@ impl SpaceUsage {
         copies.filter(|(copy, _)| !copy.kind.is_protected())
     }
 
-    fn copies_of(&self, kind: QuarantineKind) -> impl DoubleEndedIterator<Item = Deletion> {
+    fn copies_of(&self, kind: QuarantineKind) -> impl DoubleEndedIterator<Item = DeletableFiles> {
         let copies = self
             .copies
             .iter()
             .filter(move |(copy, _)| copy.kind == kind);
-        copies.map(|&(copy, _)| Deletion::Copy(copy))
+        copies.map(|&(copy, _)| DeletableFiles::Copy(copy))
     }
 }
 
 /// A group of files to delete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Deletion {
+pub(super) enum DeletableFiles {
     /// The purged files, at once instead of chunk by chunk.
     PurgedFiles,
     /// The zeros for the next log.
@@ -76,21 +76,21 @@ pub(super) enum Deletion {
 }
 
 /// Returns what to delete, in order. For a full volume, this is only the least valuable group.
-pub(super) fn choose_deletions(usage: &SpaceUsage, need: SpaceNeed) -> Vec<Deletion> {
+pub(super) fn choose_deletions(usage: &SpaceUsage, need: SpaceNeed) -> Vec<DeletableFiles> {
     let corrupt = usage.copies_of(QuarantineKind::Corrupt);
     let corrupt_max = QuarantineKind::Corrupt.copies_max();
     match need {
         SpaceNeed::SpareShare => {
             spare_files_beyond(usage, usage.available().divide(SPARE_SHARE_DIVISOR))
         }
-        SpaceNeed::FullVolume(_) if usage.purged.is_some() => vec![Deletion::PurgedFiles],
-        SpaceNeed::FullVolume(_) if usage.has_next_log => vec![Deletion::NextLog],
+        SpaceNeed::FullVolume(_) if usage.purged.is_some() => vec![DeletableFiles::PurgedFiles],
+        SpaceNeed::FullVolume(_) if usage.has_next_log => vec![DeletableFiles::NextLog],
         SpaceNeed::FullVolume(volume) => {
             let mut deletions = spare_files_beyond(usage, VolumeBytes::unlimited_except(volume));
-            deletions.push(Deletion::PurgedFiles);
+            deletions.push(DeletableFiles::PurgedFiles);
             deletions
         }
-        SpaceNeed::Purge => vec![Deletion::HistoryBefore(None)],
+        SpaceNeed::Purge => vec![DeletableFiles::HistoryBefore(None)],
         SpaceNeed::Copy(QuarantineKind::Committed) => Vec::new(),
         SpaceNeed::Copy(kind) => usage
             .copies_of(kind)
@@ -106,12 +106,12 @@ pub(super) fn choose_deletions(usage: &SpaceUsage, need: SpaceNeed) -> Vec<Delet
 
 /// Keeps the most valuable spare files that fit into `budget`. Copies come first, because they may
 /// have writes that no other file has. The newest history follows.
-fn spare_files_beyond(usage: &SpaceUsage, mut budget: VolumeBytes) -> Vec<Deletion> {
+fn spare_files_beyond(usage: &SpaceUsage, mut budget: VolumeBytes) -> Vec<DeletableFiles> {
     let mut deletions = Vec::new();
     for (copy, bytes) in usage.spare_copies() {
         match budget.checked_sub(bytes) {
             Some(rest) => budget = rest,
-            None => deletions.push(Deletion::Copy(copy)),
+            None => deletions.push(DeletableFiles::Copy(copy)),
         }
     }
     let mut oldest_kept = None;
@@ -122,13 +122,13 @@ fn spare_files_beyond(usage: &SpaceUsage, mut budget: VolumeBytes) -> Vec<Deleti
         budget = rest;
         oldest_kept = Some(zxid);
     }
-    deletions.push(Deletion::HistoryBefore(oldest_kept));
+    deletions.push(DeletableFiles::HistoryBefore(oldest_kept));
     deletions
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Deletion::{HistoryBefore, NextLog, PurgedFiles};
+    use super::DeletableFiles::{HistoryBefore, NextLog, PurgedFiles};
     use super::QuarantineKind::{Committed, Corrupt, Replaced, Truncated};
     use super::SpaceNeed::{FullVolume, Purge, Repair, SpareShare};
     use super::*;
@@ -157,16 +157,20 @@ mod tests {
 
     #[test]
     fn each_need_deletes_the_least_valuable_files() {
-        let copy = |number| Deletion::Copy(copy_id(number));
+        let copy = |number| DeletableFiles::Copy(copy_id(number));
         let (history, before) = (HistoryBefore(None), |zxid| HistoryBefore(Some(Zxid(zxid))));
-        let full = FullVolume(Volume::Data);
+        let full = FullVolume(VolumeRole::Data);
         for (free, need, expected) in [
             (120, SpareShare, vec![before(1)]),
             (119, SpareShare, vec![before(2)]),
             (40, SpareShare, vec![history]),
             (0, SpareShare, vec![copy(0), history]),
             (0, full, vec![copy(1), copy(0), history, PurgedFiles]),
-            (0, FullVolume(Volume::Logs), vec![before(1), PurgedFiles]),
+            (
+                0,
+                FullVolume(VolumeRole::Logs),
+                vec![before(1), PurgedFiles],
+            ),
             (999, Purge, vec![history]),
             (999, SpaceNeed::Copy(Replaced), vec![copy(0)]),
             (0, SpaceNeed::Copy(Truncated), vec![]),

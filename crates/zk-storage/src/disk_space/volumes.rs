@@ -8,7 +8,7 @@ use crate::error::IoContext;
 use crate::{DiskSpace, IoError, IoOp};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Volume {
+pub(crate) enum VolumeRole {
     /// The volume of the snapshots. It usually has the logs too.
     Data,
     /// The volume of the logs, if it is another one.
@@ -32,17 +32,17 @@ impl Volumes {
         })
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (Volume, &Path, DiskSpace)> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (VolumeRole, &Path, DiskSpace)> {
         let (dir, space) = &self.data;
         let logs = self.logs.iter();
-        std::iter::once((Volume::Data, &**dir, *space))
-            .chain(logs.map(|(dir, space)| (Volume::Logs, &**dir, *space)))
+        std::iter::once((VolumeRole::Data, &**dir, *space))
+            .chain(logs.map(|(dir, space)| (VolumeRole::Logs, &**dir, *space)))
     }
 
-    pub(super) fn volume_of(&self, path: &Path) -> Volume {
+    pub(super) fn volume_of(&self, path: &Path) -> VolumeRole {
         match &self.logs {
-            Some((dir, _)) if path.starts_with(dir) => Volume::Logs,
-            _ => Volume::Data,
+            Some((dir, _)) if path.starts_with(dir) => VolumeRole::Logs,
+            _ => VolumeRole::Data,
         }
     }
 
@@ -55,8 +55,8 @@ impl Volumes {
         let mut sum = VolumeBytes::default();
         for (path, bytes) in files {
             let total = match self.volume_of(path) {
-                Volume::Data => &mut sum.data,
-                Volume::Logs => &mut sum.logs,
+                VolumeRole::Data => &mut sum.data,
+                VolumeRole::Logs => &mut sum.logs,
             };
             *total = total.saturating_add(bytes);
         }
@@ -73,23 +73,23 @@ pub(super) struct VolumeBytes {
 
 impl VolumeBytes {
     /// No byte on the volume `full`, and any number on the other one.
-    pub(super) const fn unlimited_except(full: Volume) -> Self {
+    pub(super) const fn unlimited_except(full: VolumeRole) -> Self {
         match full {
-            Volume::Data => Self {
+            VolumeRole::Data => Self {
                 data: 0,
                 logs: u64::MAX,
             },
-            Volume::Logs => Self {
+            VolumeRole::Logs => Self {
                 data: u64::MAX,
                 logs: 0,
             },
         }
     }
 
-    pub(super) const fn on(self, volume: Volume) -> u64 {
+    pub(super) const fn on(self, volume: VolumeRole) -> u64 {
         match volume {
-            Volume::Data => self.data,
-            Volume::Logs => self.logs,
+            VolumeRole::Data => self.data,
+            VolumeRole::Logs => self.logs,
         }
     }
 

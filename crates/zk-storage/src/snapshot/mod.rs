@@ -10,7 +10,7 @@ mod writer;
 pub use install::SnapshotInstall;
 pub(crate) use reader::looks_finished;
 pub use reader::{SnapshotPart, SnapshotReadError, read_snapshot};
-pub use rescue::FinalState;
+pub use rescue::StateToRescue;
 pub use send::{encode_snapshot_file, send_snapshot};
 pub use writer::{SnapshotFile, SnapshotSource, SnapshotStore};
 

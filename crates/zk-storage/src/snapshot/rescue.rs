@@ -13,7 +13,7 @@ use crate::{
 /// The state of a server that has stopped serving, for
 /// [`StorageWorker::rescue`](crate::StorageWorker::rescue).
 #[derive(Clone, Copy)]
-pub struct FinalState<'a> {
+pub struct StateToRescue<'a> {
     /// The sessions and the tree.
     pub source: &'a dyn SnapshotSource,
     /// The newest transaction in them.
@@ -26,7 +26,7 @@ impl SnapshotStore {
     /// Replaces the history by `state`, and quarantines the remaining files.
     pub(crate) fn rescue_in_place(
         &self,
-        state: FinalState<'_>,
+        state: StateToRescue<'_>,
         cause: &str,
     ) -> Result<(), InstallError> {
         self.write_final_state(state)?;
@@ -47,7 +47,7 @@ impl SnapshotStore {
     /// Writes `state` into a quarantined copy, and changes no other file.
     pub(crate) fn rescue_into_copy(
         &self,
-        state: FinalState<'_>,
+        state: StateToRescue<'_>,
         cause: &str,
     ) -> Result<(), SnapshotError> {
         self.write_final_state(state)?;
@@ -55,7 +55,7 @@ impl SnapshotStore {
         Ok(self.move_into_copy(state.zxid, &reason)?)
     }
 
-    fn write_final_state(&self, state: FinalState<'_>) -> Result<u64, SnapshotError> {
+    fn write_final_state(&self, state: StateToRescue<'_>) -> Result<u64, SnapshotError> {
         self.write_partial_file(state.source, state.zxid, state.digest, &|| true)
     }
 

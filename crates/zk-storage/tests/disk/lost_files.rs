@@ -1,7 +1,7 @@
 //! Another process cuts or deletes files while the server runs. The server must notice it.
 
 use zk_proto::Zxid;
-use zk_storage::{FinalState, LogError, QuarantineKind};
+use zk_storage::{LogError, QuarantineKind, StateToRescue};
 
 use crate::common::{
     EPOCH_3, StorageServer, THREE_EPOCH_ZXIDS, config, data_path, disk_with_three_epochs,
@@ -78,7 +78,7 @@ fn a_member_rescues_its_state_into_a_copy() {
     let (worker, snapshots) = start_worker(&disk);
     disk.put_file(&data_path("log.300000001"), b"");
     let before = live_paths(&disk);
-    let state = FinalState {
+    let state = StateToRescue {
         source: &memory,
         zxid: Zxid(EPOCH_3 + 3),
         digest: None,

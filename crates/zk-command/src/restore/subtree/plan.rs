@@ -142,7 +142,7 @@ impl RestorePlan {
 
     /// Fails if the plan needs a decision of the operator.
     pub(super) fn check_conflicts(&self) -> Result {
-        if let Some(note) = self.notes_of(NoteKind::NumberConflict).next() {
+        if let Some(note) = self.notes_with_kind(NoteKind::NumberConflict).next() {
             return Err(anyhow!(
                 "nothing was restored: newer znodes below {} have sequence numbers that the source \
                  needs; add --existing keep --renumber to append the restored znodes behind them, \
@@ -151,7 +151,7 @@ impl RestorePlan {
             )
             .into());
         }
-        if let Some(note) = self.notes_of(NoteKind::EphemeralConflict).next() {
+        if let Some(note) = self.notes_with_kind(NoteKind::EphemeralConflict).next() {
             return Err(anyhow!(
                 "nothing was restored: {} is ephemeral in the ensemble, but not in the source; \
                  stop the client that owns it, or delete it",
@@ -159,7 +159,7 @@ impl RestorePlan {
             )
             .into());
         }
-        if let Some(note) = self.notes_of(NoteKind::Conflict).next() {
+        if let Some(note) = self.notes_with_kind(NoteKind::Conflict).next() {
             let path = &note.path;
             let error = anyhow!("nothing was restored: {path} already exists; see --existing");
             return Err(error.into());
@@ -169,9 +169,9 @@ impl RestorePlan {
 
     /// A warning, if only one of two versions of a znode remains.
     pub(super) fn warning(&self) -> Option<String> {
-        let mut notes = self.notes_of(NoteKind::Keep);
+        let mut notes = self.notes_with_kind(NoteKind::Keep);
         let first = notes.next();
-        let first = first.or_else(|| self.notes_of(NoteKind::Overwrite).next())?;
+        let first = first.or_else(|| self.notes_with_kind(NoteKind::Overwrite).next())?;
         Some(format!(
             "the source and the ensemble both have some znodes, and only one version of each \
              remains; the plan lists them, beginning at {}",
@@ -179,7 +179,7 @@ impl RestorePlan {
         ))
     }
 
-    fn notes_of(&self, kind: NoteKind) -> impl Iterator<Item = &PlanNote> {
+    fn notes_with_kind(&self, kind: NoteKind) -> impl Iterator<Item = &PlanNote> {
         self.notes.iter().filter(move |note| note.kind == kind)
     }
 

@@ -263,7 +263,9 @@ fn a_learner_gives_up_its_tree_for_a_snapshot_and_does_not_use_the_placeholder()
     assert_eq!(core.last_zxid(), last, "the disk still has this history");
     assert!(core.view_between_txns().is_none());
     assert!(!core.begin_snapshot());
-    let rights = core.tree_rights([10, 0, 0, 1].into(), None, None).unwrap();
+    let rights = core
+        .tree_permissions([10, 0, 0, 1].into(), None, None)
+        .unwrap();
     assert!(!rights.administers_every_znode);
 }
 

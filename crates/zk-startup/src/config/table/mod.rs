@@ -18,7 +18,7 @@ mod tree;
 
 pub(super) use auth::{ENSEMBLE_PROVIDER, IGNORED_AUTH_KEY, SASL_PROVIDER, X509_PROVIDER};
 
-use super::key::{ConfigKey, KeySupport, KeysWithoutEffect, PROPERTY_PREFIX, key};
+use super::key::{ConfigKey, KeyHandling, KeysWithoutEffect, PROPERTY_PREFIX, key};
 use std::sync::LazyLock;
 
 /// All areas, each with its heading in `docs/operators/configuration.md` and its rows.
@@ -42,7 +42,7 @@ fn rows(keys: &[ConfigKey], without_effect: &[KeysWithoutEffect]) -> Vec<ConfigK
     for &(reason, keys) in without_effect {
         for &(name, source, format, accepted) in keys {
             let mut row = key(name, source, format).described(None, reason);
-            row.status = KeySupport::NoEffect(accepted);
+            row.status = KeyHandling::NoEffect(accepted);
             rows.push(row);
         }
     }

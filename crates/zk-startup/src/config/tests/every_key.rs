@@ -43,14 +43,14 @@ fn has_one_row_in_the_table() {
 fn has_valid_defaults_and_a_setter_if_supported() {
     for key in table::keys() {
         let sets_something = key.field.is_some() || key.setter.is_some();
-        let is_supported = key.status == KeySupport::Supported;
+        let is_supported = key.status == KeyHandling::Supported;
         assert!(sets_something || !is_supported, "{}", key.name);
         let sample = key.parse_value(&sample_value(key));
         assert!(sample.is_some(), "{}", key.name);
         assert!(!key.description.is_empty(), "{}", key.name);
         let accepted = match key.status {
-            KeySupport::Supported | KeySupport::EnsembleOnly => &[],
-            KeySupport::Refused(accepted) | KeySupport::NoEffect(accepted) => accepted,
+            KeyHandling::Supported | KeyHandling::EnsembleOnly => &[],
+            KeyHandling::Refused(accepted) | KeyHandling::NoEffect(accepted) => accepted,
         };
         let default = key.default_text();
         for text in default.as_deref().iter().chain(accepted) {
@@ -122,7 +122,7 @@ fn has_the_effect_of_its_status_from_each_of_its_sources() {
         ] {
             let is_misplaced = match (key.source, key.status) {
                 (KeySource::File, _) => origin == "SERVER_JVMFLAGS",
-                (KeySource::Flag, KeySupport::Refused(_)) => origin.starts_with("zoo.cfg"),
+                (KeySource::Flag, KeyHandling::Refused(_)) => origin.starts_with("zoo.cfg"),
                 _ => false,
             };
             if !is_misplaced {
@@ -142,13 +142,13 @@ fn assert_key_handled(
     let is_accepted_value = key.matches_fixed_behavior(&key.parse_value(text).unwrap());
     let reason = key.description;
     match (key.status, given.load()) {
-        (KeySupport::Refused(_), Err(error)) if !is_accepted_value => {
+        (KeyHandling::Refused(_), Err(error)) if !is_accepted_value => {
             let message = error.to_string();
             assert!(message.starts_with(&format!("{origin}: ")), "{message}");
             let refusal = format!("{name}={text} is refused: {reason}");
             assert!(message.ends_with(&refusal), "{message}");
         }
-        (KeySupport::NoEffect(_), Ok(loaded)) if !is_accepted_value => {
+        (KeyHandling::NoEffect(_), Ok(loaded)) if !is_accepted_value => {
             let matches = |warning: &&String| {
                 warning.starts_with(&format!("{origin}: "))
                     && warning.ends_with(&format!("{name} has no effect: {reason}"))
