@@ -214,7 +214,7 @@ fn epoch(ensemble: &Ensemble, sid: u8, file: &str) -> u32 {
 
 #[track_caller]
 fn wait_for_copies(ensemble: &Ensemble, sid: u8, kind: &str, count: i64) {
-    let metric = format!("quarantine_{kind}_copies");
+    let metric = format!("quarantined_{kind}_copies");
     wait_for_value(&metric, &count, || ensemble.mntr_stats(sid).number(&metric));
 }
 

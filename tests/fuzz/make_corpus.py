@@ -75,9 +75,9 @@ def directories() -> None:
     for directory in sorted(GOLDEN.glob("data/**/version-2")):
         for sealed in (0, 0x80):
             parts = [directory_file(file, sealed) for file in sorted(directory.iterdir())]
-            directory = b"".join(parts)
-            if len(directory) < 65536:
-                seed("recovery", directory)
+            content = b"".join(parts)
+            if len(content) < 65536:
+                seed("recovery", content)
         texts = [directory / name for name in ("acceptedEpoch", "currentEpoch")]
         if all(text.exists() for text in texts):
             accepted, current = (text.read_bytes() for text in texts)

@@ -1,4 +1,4 @@
-//! Where the tests find the programs that they start.
+//! Where the tests find the binaries that they start.
 
 use std::env;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ pub fn other_jars_directory() -> Option<String> {
 
 /// The path of `zk-server` or `zk`, built from the current source.
 ///
-/// Cargo does not build the programs of other packages for a test, so those in `target` may be
+/// Cargo does not build the binaries of other packages for a test, so those in `target` may be
 /// old. `cargo xtask` builds them and names their directory in `ZK_TESTS_BINARIES`.
 ///
 /// # Panics

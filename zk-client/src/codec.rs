@@ -214,7 +214,7 @@ macro_rules! impl_big_endian_codec {
 impl_big_endian_codec!(i32, i64);
 
 impl Node {
-    /// Returns the value of the data; see [`Codec`].
+    /// Decodes the data of the znode; see [`Codec`].
     ///
     /// # Errors
     /// [`CodecError`] if the data is not valid.

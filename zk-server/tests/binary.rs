@@ -1,4 +1,4 @@
-//! Tests of the program: its output, how it stops, and its exit codes.
+//! Tests of the binary: its output, how it stops, and its exit codes.
 
 use std::io::{BufRead, BufReader};
 use std::net::{SocketAddr, TcpListener};
@@ -20,7 +20,7 @@ use crate::common::{
     reply_code, send_four_letter_word, try_handshake, try_send,
 };
 
-/// The program, without settings from the environment.
+/// The binary, without settings from the environment.
 fn server_command() -> Command {
     let mut program = Command::new(env!("CARGO_BIN_EXE_zk-server"));
     program.env_remove("RUST_LOG").env_remove("JVMFLAGS");
@@ -28,7 +28,7 @@ fn server_command() -> Command {
     program
 }
 
-/// Runs the program until it ends.
+/// Runs the binary until it ends.
 fn run_to_exit(arguments: &[&str]) -> Output {
     server_command().args(arguments).output().unwrap()
 }
@@ -37,7 +37,7 @@ fn to_text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// The program with these arguments for `ulimit`.
+/// The binary with these arguments for `ulimit`.
 fn server_command_with_ulimit(limit: &str) -> Command {
     let mut shell = Command::new("sh");
     let limited = format!("ulimit {limit}; exec \"$0\" \"$@\"");

@@ -157,7 +157,7 @@ async fn mntr_has_all_series_of_apache() {
     assert!(more.remove("autopurge_enabled") && more.remove("quorum_authentication_required"));
     assert!(more.remove("disk_space_available_bytes") && more.remove("disk_space_low"));
     for name in ["committed_copies", "corrupt_copies", "bytes"] {
-        assert!(more.remove(&*format!("quarantine_{name}")));
+        assert!(more.remove(&*format!("quarantined_{name}")));
     }
     assert!(more.remove("limit_exceeded_count"));
     more.retain(|name| !name.ends_with("_tree_bytes_per_namespace"));

@@ -26,7 +26,7 @@ pub(crate) enum Suite {
     Sim,
     /// A fault at each possible point of storage, and the model check.
     Sweeps,
-    /// The bugs that are injected in the simulator. Its checks must find each of them.
+    /// The bugs that are injected into the simulator. Its checks must find each of them.
     Injected,
     /// The image, and ensembles in containers, with a development build of the binaries.
     Containers,

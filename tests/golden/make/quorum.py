@@ -367,7 +367,7 @@ QuorumLearner { org.apache.zookeeper.server.auth.DigestLoginModule required user
 
 
 def sasl(home, client):
-    """Servers that authenticate at each other, with DIGEST-MD5, on both ports."""
+    """Servers that authenticate to each other, with DIGEST-MD5, on both ports."""
     jaas = pathlib.Path(home) / "jaas.conf"
     jaas.write_text(JAAS)
     settings = "quorum.auth.enableSasl=true quorum.auth.learnerRequireSasl=true quorum.auth.serverRequireSasl=true"

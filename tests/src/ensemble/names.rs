@@ -5,7 +5,7 @@ use std::fs;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-/// A shell that uses its first argument as the hosts file, and then becomes the program in the
+/// A shell that uses its first argument as the hosts file, and then becomes the binary in the
 /// other arguments.
 const MOUNT_HOSTS_SCRIPT: &str = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
 

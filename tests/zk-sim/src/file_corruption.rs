@@ -36,7 +36,7 @@ impl FileCorruption {
     /// Corrupts a file durably, at a bit below [`used_bits`].
     ///
     /// The epoch files have Apache's format, without a checksum. No server can detect that one
-    /// number has become another, so corruption to these files never leaves a number.
+    /// number has become another, so corruption of these files never leaves a number.
     pub(crate) fn apply(self, disk: &MemoryFileSystem, path: &Path, bit: usize) {
         let mut content = disk.content(path).expect("the file exists");
         let (byte, sector) = (bit / 8, bit / 8 / SECTOR_BYTES);

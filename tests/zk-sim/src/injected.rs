@@ -1,4 +1,4 @@
-//! Bugs that can be injected in a simulation, to test the checks.
+//! Bugs that can be injected into a simulation, to test the checks.
 //!
 //! Apache ZooKeeper or a library of recipes had each of these bugs, or could have had it. The code
 //! of the core, the storage and the recipes stays unchanged. The simulation around it carries out

@@ -31,8 +31,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The time between two lines of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// This many simulations must reach every state. Otherwise the simulator has lost some of its
-/// coverage.
+/// Together, this many simulations must reach every state. Otherwise the simulator has lost some
+/// of its coverage.
 const FULL_COVERAGE_SEEDS_MIN: u64 = 3_000;
 /// The number of failed seeds that are printed in detail. The others are only counted.
 const FAILURES_SHOWN: usize = 20;

@@ -85,7 +85,7 @@ pub(crate) struct SimulationPlan {
     /// The shortest duration of the simulation.
     pub(crate) duration_min: Duration,
     pub(crate) apps: AppsPlan,
-    /// A bug that is injected in the servers or the recipes, to test the checks.
+    /// A bug that is injected into the servers or the recipes, to test the checks.
     pub(crate) injected_bug: Option<InjectedBug>,
 }
 

@@ -124,7 +124,7 @@ pub(super) enum AppliedTxn {
 }
 
 impl AppliedTxn {
-    /// The receipt of an add or a take.
+    /// The receipt of an `add` or `take` operation.
     pub(super) fn into_receipt(self) -> Result<Bytes> {
         match self {
             Self::WithReply { results, .. } => match results.as_slice() {

@@ -1,6 +1,6 @@
 //! Limited slots that unauthenticated clients can occupy: connections, logins and unread answers.
 //!
-//! A newcomer always gets a slot. The address that uses the most memory makes room, with the slot
+//! A newcomer always gets a slot. The address with the largest share makes room, with the slot
 //! that has been idle longest. So one address cannot take the slots of others. Among addresses with
 //! equal shares, those of members make room last.
 

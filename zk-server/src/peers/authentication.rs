@@ -165,7 +165,7 @@ impl PeerContext {
         );
         let result = result.await.unwrap_or_else(|late| Err(late.into()));
         result.inspect_err(
-            |error| warn_limited!(host, %error, "cannot authenticate at another server"),
+            |error| warn_limited!(host, %error, "cannot authenticate to another server"),
         )
     }
 

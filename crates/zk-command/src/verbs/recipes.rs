@@ -297,7 +297,7 @@ pub(super) async fn run_config_verb(
         }
         ConfigVerb::Watch { path } => {
             let config = Config::<Value>::new(session.chroot_handle(), path);
-            // The stream would wait for a missing permission.
+            // Fail now if a permission is missing. The stream would keep waiting for it.
             if let Err(error @ zk_recipes::Error::Client(_)) = config.ready().await {
                 return Err(error.into());
             }

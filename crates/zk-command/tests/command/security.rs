@@ -177,11 +177,11 @@ async fn the_command_under_a_lock_inherits_no_password() {
     let server = TestServer::start().await.unwrap();
     let mut zk = zk_command(&server, &["lock", "/lock", "--", "env"]);
     for variable in ["ZK_AUTH", "ZK_SASL_PASSWORD", "ZK_TLS_PASSWORD"] {
-        zk.env(variable, "digest:a:injected-password");
+        zk.env(variable, "digest:a:secret-password");
     }
     let output = wait_for_output(zk.spawn().unwrap()).await;
     assert!(output.text().contains("ZK_TOKEN="));
-    assert!(!output.text().contains("injected-password"));
+    assert!(!output.text().contains("secret-password"));
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use crate::scheduler::Scheduler;
 use crate::session::ConnSlot;
 
 impl Replica {
-    /// Wakes the connections whose wait has ended with the passing of time.
+    /// Wakes the connections whose wake-up time has passed.
     pub(crate) fn wake_due_connections(&mut self) {
         while let Some(conn) = self.scheduler.take_due_connection() {
             self.wake_by_id(conn, 0);

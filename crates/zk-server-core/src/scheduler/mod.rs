@@ -117,7 +117,7 @@ impl Scheduler {
         self.txn_steps_end = start + self.turn_steps;
     }
 
-    /// Takes a connection that has waited for a time that has come.
+    /// Takes a connection whose wake-up time has passed.
     pub(crate) fn take_due_connection(&mut self) -> Option<ConnId> {
         let &(due, conn) = self.waiting_for_time.first()?;
         if due > self.now {

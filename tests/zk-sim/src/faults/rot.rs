@@ -1,4 +1,4 @@
-//! Corruption to a file of a server that the ensemble can do without, and power cuts during its
+//! Corruption of a file of a server that the ensemble can do without, and power cuts during its
 //! repair.
 
 use std::time::Duration;
@@ -24,7 +24,7 @@ impl Simulation {
         (is_possible && is_allowed && self.can_lose_data_of(index)).then_some(index)
     }
 
-    /// Kills a server, corruptions one of its files, and starts it again after `downtime`.
+    /// Kills a server, corrupts one of its files, and starts it again after `downtime`.
     pub(super) fn inject_rot(&mut self, index: usize, downtime: Duration) {
         let (server, ctx) = self.server_and_context(index);
         server.corrupt_random_file(ctx);

@@ -93,7 +93,10 @@ impl Simulation {
             return Ok(());
         }
         let location = self.locate_writes(canary)?;
-        let lacks_alert = matches!(location, WriteLocation::Quarantine(kind) if kind != QuarantineKind::Committed);
+        let lacks_alert = matches!(
+            location,
+            WriteLocation::Quarantine(kind) if kind != QuarantineKind::Committed
+        );
         self.require(
             !(lacks_alert && was_idle),
             "a server raises the alert for the lost writes",

@@ -138,7 +138,7 @@ impl SimServer {
         let bit = ctx.random.index(used_bits(&self.disk, &path));
         ctx.trace_server(self.index, || {
             format!(
-                "corruption to {}: {corruption:?} at bit {bit}",
+                "corruption of {}: {corruption:?} at bit {bit}",
                 path.display()
             )
         });

@@ -177,7 +177,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
     ),
     ensemble_key("quorum.auth.learnerRequireSasl", File, Bool).described(
         Some("false"),
-        "Whether the server authenticates at other servers. It needs `quorum.auth.enableSasl`.",
+        "Whether the server authenticates to other servers. It needs `quorum.auth.enableSasl`.",
     ),
     ensemble_key("quorum.auth.serverRequireSasl", File, Bool).described(
         Some("false"),
