@@ -111,7 +111,7 @@ fn each_path_in_the_architecture_exists() {
     let missing: Vec<_> = paths
         .filter(|path| !repository_root().join(path).exists())
         .collect();
-    assert_eq!(missing, ["/metrics"], "these are no files");
+    assert!(missing.is_empty(), "these are no files: {missing:?}");
 }
 
 /// Only rustdoc hides such lines. Readers of the Markdown would have to delete them.

@@ -75,7 +75,7 @@ pub(crate) enum CliCommand {
     Barrier(BarrierVerb),
     /// Save a consistent copy of all data of a running ensemble, or check such a file
     Backup(BackupArgs),
-    /// Restore a backup, or an earlier state from the logs: all data or one subtree
+    /// Restore a backup, or a point in time from the logs: all data or one subtree
     Restore(RestoreArgs),
     /// Print the earlier states that the files of a server can rebuild, or who deleted a znode
     RestorePoints(RestorePointsArgs),

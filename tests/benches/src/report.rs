@@ -24,6 +24,8 @@ const README_TEMPLATE: &str = "\
 |---|---:|---:|
 | reads/s | {Apache standalone.read.per_second} | {zk-server standalone.read.per_second} |
 | synced writes/s | {Apache standalone.write.per_second} | {zk-server standalone.write.per_second} |
+| one write at a time on three servers, ms | {Apache ensemble.serial_write.p50_ms} | \
+{zk-server ensemble.serial_write.p50_ms} |
 | memory with 1 million znodes, MiB | {Apache memory.filled_mib} | {zk-server memory.filled_mib} |
 | restart with them, s | {Apache memory.restart_seconds} | {zk-server memory.restart_seconds} |
 ";

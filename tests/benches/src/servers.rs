@@ -121,7 +121,7 @@ fn warm_up(
         }
         results.print_progress(&format!("writes/s {writes:.0?}, reads/s {reads:.0?}"));
         if is_steady(&writes) && is_steady(&reads) {
-            break "Apache's rates were steady";
+            break "Apache's throughput was steady";
         }
         let is_late = results.started_at.elapsed() > deadline;
         if options.quick || (is_late && writes.len() >= 2 * WARM_UP_WINDOW_ROUNDS) {

@@ -1,4 +1,4 @@
-//! `zk-model-check`: explores every state of small ensembles (ADR 24).
+//! `zk-model-check`: explores an abstraction of Zab within small bounds (ADR 24).
 //!
 //! The production types decide: `MembershipState`, `HistoryGuard`, `Election` and `Quorums`. The
 //! model replaces the rest. A log is a list of zxids, and a link is a queue of packets.
@@ -28,8 +28,8 @@ use scenario::{Bounds, Rule, Scenario};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Explores every state of small ensembles. Each leader must have all commits, and each connected
-/// quorum with intact data must elect a leader
+/// Explores an abstraction of Zab, with small bounds and one order of votes. Each leader must have
+/// all commits, and each connected quorum with intact data must elect a leader
 #[derive(Debug, Parser)]
 struct Args {
     /// The scenarios to check [default: all]

@@ -10,6 +10,10 @@
 //! `faults` the random faults, `mistakes` the operator's mistakes with files, and `incidents` the
 //! losses of data with which simulations end.
 //! `elections`, `failovers`, `stalls` and `targeted_faults` run simulations by a script.
+//!
+//! A seed repeats its run only if no code draws time or random numbers from elsewhere. So every
+//! `select!` that a simulation reaches in the recipes and the client is `biased`. Two tasks never
+//! wait on the same `watch` channel at once, because tokio wakes them in random order.
 
 mod apps;
 mod check;

@@ -185,7 +185,7 @@ pub(crate) enum SessionAction<T> {
     StateChanged(State),
     /// The server of the last connection has refused the credentials, or requires some.
     CredentialsRefused { reason: String },
-    /// The servers keep refusing a client that none has ever accepted. A waiting `connect` fails.
+    /// The servers refuse each attempt to open the first session. A waiting `connect` fails.
     FirstLoginFailed,
     /// Servers keep closing the connection during the handshake. Either they have no quorum, or
     /// they have not applied all transactions that this client has seen. This is reported once,

@@ -57,7 +57,7 @@ impl ChartPod {
         let mut config = self.options.client_config()?;
         config.java_tls = None;
         let mut builder = ClientBuilder::from_config(config).servers("127.0.0.1:2181");
-        // A restart of the server's container changes a random password.
+        // Without a secret, the server's container chooses another password at each restart.
         for (scheme, auth) in read_logins(Some(self.login_path()?))? {
             builder = builder.auth(scheme, auth);
         }

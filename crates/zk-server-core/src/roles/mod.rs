@@ -1,5 +1,16 @@
 //! The roles of a server. The role determines which server prepares transactions, and when they are
 //! committed.
+//!
+//! ```text
+//! Core ── Replica       the tree, and the sessions, connections and watches of this server's clients
+//!   └──── CoreMode
+//!         ├─ Standalone    makes transactions; its own disk commits them
+//!         └─ Member        an Election, and one role after the other:
+//!            ├─ AwaitingDisk  waits until everything of the last role is on disk
+//!            ├─ Looking       looks for a leader
+//!            ├─ Leading       makes transactions; a quorum of disks commits them
+//!            └─ Learning      follows or observes a leader
+//! ```
 
 mod clients;
 mod context;

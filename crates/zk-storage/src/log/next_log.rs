@@ -8,7 +8,7 @@
 //! that overwrites synced zeros does not (`docs/adr/0027-zeros-ahead-of-the-log.md`).
 //!
 //! The file has one owner at a time: the rename moves the only handle to the log writer. So no
-//! zeros can reach a log, however late a thread runs. The file belongs to no history.
+//! zeros can reach a log, however late a thread runs. The file contains no transactions.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

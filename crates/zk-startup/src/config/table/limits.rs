@@ -62,8 +62,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("globalOutstandingLimit", Property, POSITIVE).field(
         |c| PositiveCount(&mut c.limits.outstanding_requests_max),
         "Most requests without a reply, over all connections. At the limit, or while too many \
-         transactions wait for the disk, the server stops reading from connections that wait for \
-         a reply, for up to a quarter of their session timeout.",
+         transactions wait for the disk, the server applies backpressure to connections that wait \
+         for a reply, for up to a quarter of their session timeout.",
     ),
     key("limits.identityBytes", Extension, POSITIVE).field(
         |c| Limit(&mut c.core.limits.identity_bytes_max),
