@@ -302,3 +302,25 @@ async fn many_abandoned_creates_share_the_search_for_their_znodes() {
     let lists: usize = ops.map(|op| client.count_requests(op)).iter().sum();
     assert!((1..20).contains(&lists), "{lists} lists");
 }
+
+/// The container and the new counter both have version 0.
+#[tokio::test]
+async fn a_counter_that_replaces_a_deleted_container_is_not_overwritten() {
+    let (_server, zk, client) = start_direct_and_proxied().await;
+    zk.create("/ids", "").container().await.unwrap();
+    let (reads, mut has_read) = tokio::sync::mpsc::unbounded_channel();
+    let counter = AtomicLong::new(&client.zk, "/ids");
+    let update = counter.update(|count| {
+        // Only the first call delays the write. Later calls find that the receiver is gone.
+        let _unheard = reads.send(client.proxy.pause_frames(Direction::ToServer));
+        count.unwrap_or(0) + 1
+    });
+    let (late, ()) = tokio::join!(or_timeout(update), async {
+        let delayed = or_timeout(has_read.recv()).await.unwrap();
+        drop(has_read);
+        zk.delete("/ids").await.unwrap();
+        assert_eq!(AtomicLong::new(&zk, "/ids").add(1).await.unwrap(), 1);
+        drop(delayed);
+    });
+    assert_eq!(late.unwrap(), 2);
+}

@@ -23,8 +23,7 @@ use crate::schedule::ClientIndex;
 const SERVERS_MAX: usize = 7;
 
 /// Combined with the seed, gives separate random numbers for disconnect timeouts, so that
-/// simulations without them do not depend on these draws. With this value, the simulations in
-/// `seeds.txt` have no disconnect timeouts.
+/// simulations without them do not depend on these draws.
 const DISCONNECT_SEED_SALT: u64 = 0xd15c_2b73;
 
 /// Like [`DISCONNECT_SEED_SALT`], for the simulations whose operator makes mistakes with files.

@@ -52,20 +52,6 @@ fn fifty_seeds_with_recipes_violate_nothing() {
     }
 }
 
-#[test]
-fn seeds_that_failed_once_do_not_fail_again() {
-    let seeds = include_str!("../seeds.txt").lines();
-    for line in seeds.filter(|line| !line.starts_with('#')) {
-        let (seed, found) = line.split_once(' ').unwrap();
-        let options = simulation_options(found.starts_with("--recipes"));
-        let report = run(seed.parse().unwrap(), options);
-        assert_eq!(
-            report.violation, None,
-            "seed {seed}, which once found: {found}"
-        );
-    }
-}
-
 /// The command `zk-sim` requires all states only from runs of thousands of simulations.
 #[test]
 fn a_hundred_seeds_violate_nothing_and_cover_snapshot_transfers_and_lost_data() {

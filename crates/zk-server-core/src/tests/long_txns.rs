@@ -376,3 +376,21 @@ fn nothing_is_applied_while_the_end_of_a_session_is_prepared() {
         assert!(harness.server.is_idle());
     }
 }
+
+#[test]
+fn a_request_that_waits_for_a_long_transaction_keeps_its_session_alive() {
+    let (mut harness, writer, other) = harness_with_nodes();
+    // The session timeout is 10 s.
+    harness.advance_time(9_900);
+    harness.send(&writer, multi_request());
+    harness.runs_single_turns = true;
+    harness.flush();
+    assert!(harness.server.has_long_txn());
+    harness.send(&other, create_request("/later"));
+    harness.now.monotonic += CoreConfig::default().tick;
+    harness.runs_single_turns = false;
+    harness.advance_time(1_000);
+    harness.flush();
+    assert_eq!(harness.server.counters().sessions_expired, 0);
+    assert!(harness.has_node("/later"));
+}

@@ -123,3 +123,15 @@ fn a_log_that_exceeds_the_size_limit_is_ended() {
     let names = file_names(&disk);
     assert!(names.contains(&"log.3".to_owned()), "{names:?}");
 }
+
+#[test]
+fn a_start_after_a_power_cut_renews_the_mark_and_so_reveals_a_shortened_log() {
+    let (disk, mut server) = StorageServer::on_empty_disk();
+    server.append([1]);
+    let shortened = disk.content(&data_path("log.1")).unwrap();
+    server.append([2]);
+    server.lose_power(&disk);
+    StorageServer::start(&disk).lose_power(&disk);
+    disk.put_file(&data_path("log.1"), &shortened);
+    assert!(StorageServer::start_with(&disk, config()).is_err());
+}

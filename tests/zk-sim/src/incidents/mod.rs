@@ -16,7 +16,7 @@ use crate::server::SimServer;
 use crate::simulation::Simulation;
 pub(crate) use stages::StageResult;
 
-/// With this value, the simulations in `seeds.txt` that need a member with other data have one.
+/// Combined with the seed, gives separate random numbers for the incidents.
 const INCIDENT_SEED_SALT: u64 = 0x1c1d_01cd;
 
 #[derive(Debug, Clone, Copy)]

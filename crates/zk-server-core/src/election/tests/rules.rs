@@ -8,6 +8,7 @@ use zk_proto::quorum::{Notification, ServerState};
 use zk_proto::{ServerId, Zxid};
 
 use super::script::parse_ensemble;
+use crate::election::history_guard::HistoryGuard;
 use crate::election::peers::NON_VOTERS_MAX;
 use crate::election::{
     CandidateHistory, Election, ElectionConfig, ElectionEffect, ElectionResult, Vote,
@@ -396,4 +397,34 @@ fn a_server_gives_up_its_vote_for_a_candidate_that_a_later_hint_omits() {
         election.on_tick(&membership, millis(ms));
     }
     assert_eq!(election.vote().unwrap().leader, ServerId(1));
+}
+
+#[test]
+fn a_future_voter_counts_a_vote_whose_membership_is_older_than_its_history() {
+    let (mut election, mut membership) = new_election(4, &["1", "2", "3", "version=1"]);
+    let logged = parse_ensemble(&["1", "2", "4", "version=3"]);
+    _ = membership.on(MembershipEvent::ReconfigLogged(logged));
+    election.begin(&membership, millis(0), CANDIDATE_HISTORY);
+    let vote = Notification {
+        config: Some(parse_ensemble(&["1", "2", "version=2"]).to_string()),
+        ..looking_vote(2, 7, 1)
+    };
+    election.on_notification(&mut membership, millis(0), ServerId(2), &vote, None);
+    assert_eq!(election.vote().unwrap().leader, ServerId(2));
+}
+
+/// A server that is joining a replaced leader repeats its vote, so votes alone prove nothing.
+#[test]
+fn votes_for_an_older_epoch_stop_a_member_only_if_they_outlast_a_replaced_leader() {
+    let mut guard = HistoryGuard::default();
+    for (ms, has_quorum, stops) in [
+        (0, true, false),
+        (599, true, false),
+        (600, false, false),
+        (700, true, false),
+        (1_300, true, true),
+    ] {
+        let checked = guard.check_older_leader(1, has_quorum, millis(600), millis(ms));
+        assert_eq!(checked.is_err(), stops, "{ms} ms");
+    }
 }

@@ -268,3 +268,18 @@ fn the_same_inputs_give_the_same_history() {
     };
     assert_eq!(run(), run());
 }
+
+/// A second commit would stop the followers.
+#[test]
+fn a_write_that_is_acknowledged_together_with_a_long_transaction_is_committed_once() {
+    let mut ensemble = CoreEnsemble::with_leader(3, 0);
+    let (leader, mut client) = ensemble.connect_to_leader();
+    let multi = Request::Multi(vec![create_op("/a"), create_op("/b")]);
+    ensemble.send_with_slow_disks(&mut client, multi);
+    ensemble.send_and_deliver(&mut client, create_request("/behind"));
+    assert_eq!(ensemble.disk(leader).unflushed.len(), 2);
+    ensemble.resume_disks();
+    assert_eq!(ensemble.roles_left, []);
+    assert!(ensemble.has_node(leader, "/behind"));
+    ensemble.assert_converged();
+}

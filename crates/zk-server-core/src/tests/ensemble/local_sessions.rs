@@ -5,6 +5,7 @@ use zk_proto::MultiResult;
 use super::super::create_mode_op;
 use super::*;
 use crate::LocalSessions;
+use crate::history::decode_header;
 
 fn with_local_sessions(kind: LocalSessions) -> CoreEnsemble {
     let mut ensemble = CoreEnsemble::new(3, 1);
@@ -329,4 +330,17 @@ fn snapshots_contain_no_local_sessions() {
     let sessions = ensemble.core(id).snapshot_view().sessions;
     let ids: Vec<_> = sessions.iter().map(|session| session.id).collect();
     assert_eq!(ids, [upgraded.session]);
+}
+
+#[test]
+fn a_session_whose_upgrade_is_refused_begins_in_the_history_before_it_ends() {
+    let mut ensemble = with_local_sessions(LocalSessions::WithUpgrade);
+    let (leader, mut client) = ensemble.connect_to_leader();
+    let elsewhere = ensemble.resume(ensemble.followers()[0], &client);
+    elsewhere.assert_no_session("the session is local");
+    ensemble.send_and_deliver(&mut client, create_ephemeral_request("/e"));
+    let log = ensemble.disk(leader).log.iter();
+    let ops = log.map(|(_, record)| decode_header(record).unwrap().op);
+    let ops: Vec<_> = ops.filter(|&op| op != OpCode::ERROR).collect();
+    assert_eq!(ops, [OpCode::CREATE_SESSION, OpCode::CLOSE_SESSION]);
 }

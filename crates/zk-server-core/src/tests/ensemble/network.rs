@@ -233,6 +233,21 @@ impl CoreEnsemble {
         true
     }
 
+    /// Delivers votes and packets until the next one is a learner's ACKEPOCH.
+    pub(super) fn deliver_until_ack_epoch(&mut self) {
+        let is_ack = |packet: &FromLearner| matches!(packet, FromLearner::AckEpoch { .. });
+        loop {
+            if let Some((link, to, LinkData::Packets(bytes))) = self.in_flight.front()
+                && self.votes.is_empty()
+                && self.links.get(link).is_some_and(|(_, master)| master == to)
+                && split_packets(bytes).iter().any(is_ack)
+            {
+                return;
+            }
+            assert!(self.deliver_next(), "a learner acknowledges the epoch");
+        }
+    }
+
     fn deliver_to_election_port(&mut self, from: ServerId, to: ServerId, message: ElectionMessage) {
         match message {
             ElectionMessage::Vote(mut notification) => {

@@ -443,3 +443,43 @@ fn an_observer_that_is_ahead_of_all_followers_turns_to_the_leader() {
     assert!(ensemble.core(observer).is_serving());
     assert_eq!(ensemble.has_nodes(observer, ["/old0"]), [false]);
 }
+
+/// The leader may need the observer as a future voter. No follower accepts observers until then.
+#[test]
+fn an_observer_that_has_reached_the_leader_requests_its_snapshot_there() {
+    let mut ensemble = with_observer_masters(1);
+    let (observer, leader) = (ServerId(4), ensemble.leader());
+    ensemble.connect_and_create(leader, "/a");
+    // After each restart, the observer first tries the same follower.
+    ensemble.restart(observer);
+    ensemble.run_for(TICK);
+    ensemble.faults.drops_dials = Some(ensemble.observer_masters()[&observer]);
+    ensemble.kill(observer);
+    // Without a log, the observer cannot check the last common transaction.
+    let disk = ensemble.disk_mut(observer);
+    disk.snapshot = Some(disk.history());
+    disk.log.clear();
+    ensemble.start_and_run(observer, ensemble.settings.answer_timeout() * 3 / 4);
+    assert_eq!(ensemble.observer_masters()[&observer], leader);
+}
+
+#[test]
+fn an_observer_takes_no_snapshot_from_a_follower_that_is_behind_it() {
+    let mut ensemble = with_observer_masters(1);
+    let observer = ServerId(4);
+    let (leader, mut client) = ensemble.connect_to_leader();
+    let packets = vec![FromLeader::Snap {
+        zxid: ensemble.core(leader).last_zxid(),
+        active_config: None,
+    }];
+    ensemble.create(&mut client, "/a");
+    ensemble.disk_mut(observer).committed_zxid = ensemble.core(leader).last_zxid();
+    ensemble.restart(observer);
+    ensemble.deliver_until_ack_epoch();
+    let link = ensemble.link_of(observer);
+    assert_ne!(ensemble.links[&link].1, leader);
+    ensemble.handle_quorum_input(observer, QuorumInput::FromLeader { link, packets });
+    assert!(ensemble.core(observer).has_tree());
+    ensemble.run_for(TICK);
+    assert_eq!(ensemble.observer_masters()[&observer], leader);
+}

@@ -1,5 +1,6 @@
 //! How a leader brings a learner up to date: with a DIFF, with a snapshot, and while clients write.
 
+use super::super::standalone::incoming_request;
 use super::*;
 
 /// An ensemble whose leaders synchronize every learner with a snapshot, because they have no
@@ -525,4 +526,24 @@ fn a_synchronized_learner_waits_for_init_limit_until_its_leader_serves() {
     assert_eq!(ensemble.roles_left, []);
     ensemble.run_for(TICK * 2);
     ensemble.assert_only_role_left(late, &LeaveReason::LeaderSilent);
+}
+
+#[test]
+fn a_follower_that_joins_while_a_long_transaction_is_prepared_receives_it_once() {
+    let mut ensemble = CoreEnsemble::with_leader(3, 0);
+    let (leader, late, client) = ensemble.kill_follower();
+    ensemble.start(late);
+    ensemble.deliver_until_ack_epoch();
+    let multi = Request::Multi(vec![create_op("/a"), create_op("/b"), create_op("/c")]);
+    let (conn, requests) = (client.conn, vec![incoming_request(Xid(1), multi)]);
+    // The harness would prepare the whole transaction at once.
+    let server = ensemble.servers.get_mut(&leader).unwrap();
+    let core = server.core.as_mut().unwrap();
+    core.handle(ensemble.now, Input::Requests { conn, requests });
+    core.handle(ensemble.now, Input::Tick);
+    assert!(core.has_long_txn());
+    ensemble.run_for(TICK);
+    assert_eq!(ensemble.roles_left, []);
+    assert!(ensemble.has_node(late, "/c"));
+    ensemble.assert_converged();
 }
