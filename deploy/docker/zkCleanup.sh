@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs zk purge with the arguments of Apache's zkCleanup.sh: -n COUNT, or only COUNT.
+# Runs zk files purge with the arguments of Apache's zkCleanup.sh: -n COUNT, or only COUNT.
 set -euo pipefail
 
 # The user zookeeper can write the configuration and the directories, unless the server is root.
@@ -13,4 +13,4 @@ print_setting() {
 }
 data_dir=$(print_setting dataDir)
 log_dir=$(print_setting dataLogDir)
-exec zk purge "$data_dir" --data-log-dir "${log_dir:-$data_dir}" --keep "${2:-${1:-3}}"
+exec zk files purge "$data_dir" --data-log-dir "${log_dir:-$data_dir}" --keep "${2:-${1:-3}}"

@@ -171,7 +171,7 @@ fn check_files_with_tools(sid: u8, kind: ServerKind, data_dir: &Path, classpath:
     ] {
         for file in files {
             let mut read = Command::new(binary_path("zk"));
-            read.arg(tool).arg(file);
+            read.args(["files", tool]).arg(file);
             if kind == ServerKind::Apache && has_torn_log_tail(&mut read) {
                 continue;
             }

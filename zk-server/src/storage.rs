@@ -800,7 +800,7 @@ fn report_disk_space(volumes: &[VolumeReport], stats: &ServerStats) {
         Some(volume) if !was_low => warn!(
             dir = %volume.dir.display(), available_bytes = volume.available_bytes,
             "disk space is low, and a full disk stops the server: enlarge the disk, or remove \
-             files of other programs or the copies in `zk quarantine list`"
+             files of other programs or the copies in `zk files quarantine list`"
         ),
         None if was_low => info!("disk space is sufficient again"),
         Some(_) | None => {}

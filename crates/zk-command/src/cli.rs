@@ -9,15 +9,12 @@ use crate::backup::BackupArgs;
 use crate::barrier::BarrierVerb;
 use crate::bench::BenchArgs;
 use crate::credentials::DigestArgs;
+use crate::files::FilesVerb;
 use crate::help;
-use crate::inspect::{SnapshotArgs, SnapshotDiffArgs, SnapshotTopArgs, TxnlogArgs};
 use crate::member::MemberVerb;
 use crate::options::GlobalOptions;
 use crate::pod::PodArgs;
-use crate::purge::PurgeArgs;
-use crate::quarantine::QuarantineVerb;
 use crate::restore::RestoreArgs;
-use crate::restore_points::RestorePointsArgs;
 use crate::shell::args::ShellVerb;
 use crate::verbs::Verb;
 use crate::with_lock::{LockArgs, RwlockArgs, SemaphoreArgs};
@@ -77,21 +74,9 @@ pub(crate) enum CliCommand {
     Backup(BackupArgs),
     /// Restore a backup, or a point in time from the logs: all data or one subtree
     Restore(RestoreArgs),
-    /// Print the earlier states that the files of a server can rebuild, or who deleted a znode
-    RestorePoints(RestorePointsArgs),
-    /// Print a transaction log file and check it for corruption
-    Txnlog(TxnlogArgs),
-    /// List, show or remove the data that a server has quarantined
+    /// Read, verify or purge the logs, snapshots and quarantined data of a server
     #[command(subcommand)]
-    Quarantine(QuarantineVerb),
-    /// Print a snapshot file and check it for corruption
-    Snapshot(SnapshotArgs),
-    /// Compare the znodes of two snapshot files
-    SnapshotDiff(SnapshotDiffArgs),
-    /// Print the largest subtrees of a snapshot file
-    SnapshotTop(SnapshotTopArgs),
-    /// Remove old snapshots and logs. The server can keep running
-    Purge(PurgeArgs),
+    Files(FilesVerb),
     /// Add, remove or replace a server of the ensemble
     #[command(subcommand)]
     Member(MemberVerb),

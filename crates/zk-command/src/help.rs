@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use clap::Command;
 
 /// The headings, and the names of their commands.
-const GROUPS: [(&str, &str); 4] = [
+const GROUPS: [(&str, &str); 3] = [
     (
         "Znodes",
         "ls tree get stat create set delete deleteall getAcl setAcl watch addWatch removewatches \
@@ -17,12 +17,8 @@ const GROUPS: [(&str, &str); 4] = [
     ),
     (
         "Operating",
-        "doctor ensemble top member reconfig backup restore listquota setquota delquota bench \
-         digest version",
-    ),
-    (
-        "Files of a server",
-        "txnlog snapshot snapshot-top snapshot-diff restore-points quarantine purge",
+        "doctor ensemble top member reconfig backup restore files listquota setquota delquota \
+         bench digest version",
     ),
 ];
 

@@ -13,8 +13,8 @@ mod credentials;
 mod doctor;
 mod ensemble;
 mod error;
+mod files;
 mod help;
-mod inspect;
 mod local_server;
 mod member;
 mod options;
@@ -22,10 +22,7 @@ mod output;
 mod parse;
 mod pod;
 mod probe;
-mod purge;
-mod quarantine;
 mod restore;
-mod restore_points;
 mod runtime;
 mod security;
 mod session;
@@ -106,25 +103,7 @@ fn run(cli: Cli) -> Result<u8> {
             credentials::print_digest(&args, Printer::new(options.json)).map(|()| 0)
         }
         Some(CliCommand::Bench(args)) => run_bench(&options, &args).map(|()| 0),
-        Some(CliCommand::Quarantine(verb)) => {
-            quarantine::run(&verb, Printer::new(options.json)).map(|()| 0)
-        }
-        Some(CliCommand::RestorePoints(args)) => {
-            restore_points::run(&args, Printer::new(options.json)).map(|()| 0)
-        }
-        Some(CliCommand::Txnlog(args)) => {
-            inspect::txnlog(&args, Printer::new(options.json)).map(|()| 0)
-        }
-        Some(CliCommand::Snapshot(args)) => {
-            inspect::snapshot(&args, Printer::new(options.json)).map(|()| 0)
-        }
-        Some(CliCommand::SnapshotDiff(args)) => {
-            inspect::snapshot_diff(&args, Printer::new(options.json)).map(|()| 0)
-        }
-        Some(CliCommand::SnapshotTop(args)) => {
-            inspect::snapshot_top(&args, Printer::new(options.json)).map(|()| 0)
-        }
-        Some(CliCommand::Purge(args)) => purge::run(&args, Printer::new(options.json)).map(|()| 0),
+        Some(CliCommand::Files(verb)) => files::run(&verb, Printer::new(options.json)).map(|()| 0),
         Some(CliCommand::Member(verb)) => {
             block_on(run_until_ctrl_c(member::run(&options, &verb))).map(|()| 0)
         }

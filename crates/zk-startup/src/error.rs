@@ -90,7 +90,9 @@ pub enum DataError {
         source: TruncateError,
     },
     /// The leader's snapshot could not be stored.
-    #[error("cannot store the leader's snapshot: {0}; if space is short, see `zk quarantine list`")]
+    #[error(
+        "cannot store the leader's snapshot: {0}; if space is short, see `zk files quarantine list`"
+    )]
     Install(#[source] InstallError),
     /// The transaction log could not be written. The server has acknowledged nothing since then.
     #[error("cannot write the transaction log: {0}")]

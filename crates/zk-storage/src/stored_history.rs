@@ -61,7 +61,8 @@ pub enum StoredHistoryError {
     UnfinishedChange(PathBuf),
     /// The member of this directory has lost data, and has not copied the leader's data yet.
     #[error(
-        "the member of {} has lost data: use another member, or a copy from `zk quarantine list`",
+        "the member of {} has lost data: use another member, or a copy from `zk files quarantine \
+         list`",
         .0.display()
     )]
     Incomplete(PathBuf),

@@ -125,7 +125,8 @@ fn warm_up(
         }
         let is_late = results.started_at.elapsed() > deadline;
         if options.quick || (is_late && writes.len() >= 2 * WARM_UP_WINDOW_ROUNDS) {
-            break "**Apache may be faster than this table shows:** its rates were not yet steady";
+            break "**Apache may be faster than this table shows:** its throughput was not yet \
+                   steady";
         }
     };
     let seconds = started.elapsed().as_secs();

@@ -68,8 +68,8 @@ struct Arguments {
     /// Injects a bug in the servers or the recipes, to test whether the checks find it.
     #[arg(long, value_name = "BUG")]
     inject: Option<InjectedBug>,
-    /// If a seed fails, writes the files of its servers to this directory. `zk txnlog` and
-    /// `zk snapshot` can read them.
+    /// If a seed fails, writes the files of its servers to this directory. `zk files txnlog` and
+    /// `zk files snapshot` can read them.
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
     /// Continues after a seed that fails.

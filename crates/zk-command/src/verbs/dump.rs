@@ -9,8 +9,8 @@
 //!
 //! If the data is not UTF-8, it is in `data_base64`. The kind is `persistent`, `ephemeral`,
 //! `container` or `ttl`. A `ttl` znode also has `ttl_ms`. Servers do not report to clients which
-//! znodes are containers or have a TTL, so a dump contains them as persistent znodes. `zk snapshot
-//! --json` prints their real kind.
+//! znodes are containers or have a TTL, so a dump contains them as persistent znodes. `zk files
+//! snapshot --json` prints their real kind.
 #![expect(
     clippy::disallowed_methods,
     reason = "reads a file of znodes, on a thread of its own"
@@ -73,7 +73,7 @@ pub(crate) enum NodeKind {
     Ttl,
 }
 
-/// The fields that a line for `load` can contain. `stat` is only for people, and `zk snapshot
+/// The fields that a line for `load` can contain. `stat` is only for people, and `zk files snapshot
 /// --json` prints it.
 const KNOWN_FIELDS: [&str; 7] = [
     "path",
@@ -107,8 +107,8 @@ impl DumpLine {
         }
     }
 
-    /// Parses a line. Returns `None` for sessions and for the summary. `zk snapshot --json` prints
-    /// them too, but `load` does not need them.
+    /// Parses a line. Returns `None` for sessions and for the summary. `zk files snapshot --json`
+    /// prints them too, but `load` does not need them.
     fn parse(line: &str) -> serde_json::Result<Option<Self>> {
         let fields: Map<String, Value> = serde_json::from_str(line)?;
         if fields.contains_key("session") || fields.contains_key("znodes") {

@@ -147,7 +147,7 @@ async fn a_backup_and_its_check_take_less_memory_than_the_tree() {
 #[tokio::test]
 async fn restore_points_lead_to_the_state_before_each_deleteall() {
     let test = BackupFixture::start().await;
-    let search = "restore-points data --logs logs --deleted /app --json";
+    let search = "files restore-points data --logs logs --deleted /app --json";
     let other = test.server.client().await.unwrap();
     test.create("/apple", "").await;
     test.create("/apple/core", "").await;
@@ -171,7 +171,7 @@ async fn restore_points_lead_to_the_state_before_each_deleteall() {
         let zxid = deletion["to_zxid"].as_str().unwrap();
         test.read_state(&format!("data --logs logs --to-zxid {zxid}"))
             .await;
-        assert!(test.zk("snapshot state").await.text().contains(leaf));
+        assert!(test.zk("files snapshot state").await.text().contains(leaf));
     }
     let time = oldest["time"].as_str().unwrap();
     test.read_state(&format!("data --logs logs --to-time {time}"))
@@ -181,7 +181,7 @@ async fn restore_points_lead_to_the_state_before_each_deleteall() {
 #[tokio::test]
 async fn restore_points_show_a_deleteall_that_was_interrupted() {
     let test = BackupFixture::start().await;
-    let search = "restore-points data --logs logs --deleted /app --json";
+    let search = "files restore-points data --logs logs --deleted /app --json";
     for path in ["/app", "/app/a", "/app/b"] {
         test.create(path, "").await;
     }

@@ -19,7 +19,7 @@ async fn lines_by_path(args: &[&str], file: &Path) -> BTreeMap<String, Value> {
     output.json().into_iter().filter_map(with_path).collect()
 }
 
-/// Counts the znodes and bytes of a subtree in the output of `zk snapshot`.
+/// Counts the znodes and bytes of a subtree in the output of `zk files snapshot`.
 fn subtree_size(nodes: &BTreeMap<String, Value>, root: &str) -> (i64, i64) {
     let subtree = nodes
         .iter()

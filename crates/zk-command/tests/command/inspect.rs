@@ -18,6 +18,7 @@ pub(super) fn golden_file(file: &str) -> PathBuf {
 pub(super) async fn run_zk_on_file(args: &[&str], file: &Path) -> ZkOutput {
     let mut command = Command::new(env!("CARGO_BIN_EXE_zk"));
     command
+        .arg("files")
         .args(args)
         .arg(file)
         .stdout(Stdio::piped())

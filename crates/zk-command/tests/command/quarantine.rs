@@ -1,4 +1,4 @@
-//! `zk quarantine` for a server with a `dataLogDir`.
+//! `zk files quarantine` for a server with a `dataLogDir`.
 
 use std::fs;
 
@@ -24,7 +24,7 @@ async fn a_copy_in_two_directories_is_listed_and_removed_as_a_whole() {
         fs::write(path, "text").unwrap();
     }
     let zk = |line: &str| {
-        let mut command = zk_command(&server, &["--json", "quarantine"]);
+        let mut command = zk_command(&server, &["--json", "files", "quarantine"]);
         wait_for_output(
             command
                 .args(line.split(' '))

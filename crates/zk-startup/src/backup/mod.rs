@@ -49,8 +49,8 @@ pub enum ReplayEnd {
 pub enum BackupError {
     /// The requested end of the replay is before the oldest state in the source.
     #[error(
-        "the source begins after the requested point: see `zk restore-points`, or use an older \
-         backup and its logs"
+        "the source begins after the requested point: see `zk files restore-points`, or use an \
+         older backup and its logs"
     )]
     EndTooEarly,
     /// The logs end at this zxid, before the requested end of the replay.

@@ -117,7 +117,7 @@ pub(crate) fn retry_if_full<T>(
                 tracing::error!(
                     path = %error.path.display(),
                     "the disk is full, and the server may delete nothing more: enlarge the disk, \
-                     or see `zk quarantine list` and `zk purge --dry-run`"
+                     or see `zk files quarantine list` and `zk files purge --dry-run`"
                 );
                 return Err(error);
             }

@@ -208,7 +208,7 @@ impl QuarantineStore {
 fn limit_error(QuarantineReason { kind, text }: &QuarantineReason) -> io::Error {
     io::Error::other(format!(
         "{text}, and there are already {} quarantined copies with committed transactions: examine \
-         them with `zk quarantine list`, remove one, and start the server again",
+         them with `zk files quarantine list`, remove one, and start the server again",
         kind.copies_max()
     ))
 }
@@ -219,7 +219,7 @@ fn log_copy(reason: &QuarantineReason, root: &Path) {
         QuarantineKind::Committed => tracing::error!(
             %path, reason,
             "the leader lacks committed transactions; quarantining this server's data: examine \
-             the copy with `zk quarantine`"
+             the copy with `zk files quarantine`"
         ),
         QuarantineKind::Corrupt => {
             tracing::error!(%path, reason, "quarantining corrupt data: check the disk");

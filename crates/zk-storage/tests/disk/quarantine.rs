@@ -164,7 +164,7 @@ fn no_copy_displaces_one_with_committed_transactions() {
     }
     assert_contains(
         &lose_a_commit().unwrap_err().to_string(),
-        "`zk quarantine list`, remove one",
+        "`zk files quarantine list`, remove one",
     );
     assert_eq!(kinds(&disk), [&[Committed; 5][..], &[Replaced; 2]].concat());
     assert_eq!(recovered_zxids(&disk), [EPOCH_1 + 1]);

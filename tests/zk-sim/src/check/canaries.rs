@@ -73,7 +73,7 @@ pub(crate) fn read_backup(disk: &MemoryFileSystem, dir: &Path) -> Option<Backup>
     Backup::replay(&disk, None, &history, ReplayEnd::EndOfLogs).ok()
 }
 
-/// The copies that `zk quarantine list` shows.
+/// The copies that `zk files quarantine list` shows.
 pub(crate) fn quarantined_copies(disk: &MemoryFileSystem) -> Vec<QuarantinedCopy> {
     let dir = Path::new(DATA_DIR);
     let store = QuarantineStore::new(Arc::new(disk.clone()), dir, dir);

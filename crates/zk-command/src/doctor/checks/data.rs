@@ -75,8 +75,8 @@ pub(super) fn check_disk_space(examination: &EnsembleExamination, outcome: &mut 
             DiskSpace::read(server, "log_dir")?,
         ])
     });
-    let advice = "A full disk stops the server. Enlarge the disk, or free space with zk purge and \
-                  zk quarantine.";
+    let advice = "A full disk stops the server. Enlarge the disk, or free space with zk files \
+                  purge and zk quarantine.";
     for (server, [data, log]) in disks {
         let (name, disk) = if log.used_percent() > data.used_percent() {
             ("dataLogDir", log)
@@ -121,7 +121,7 @@ pub(super) fn check_quarantine(examination: &EnsembleExamination, outcome: &mut 
     for (server, [committed, corrupt]) in counts {
         if committed > 0 {
             let found = "it has kept committed writes that the ensemble has lost";
-            let advice = "Run zk quarantine list on that server, and get the writes back.";
+            let advice = "Run zk files quarantine list on that server, and get the writes back.";
             outcome.add_at(server, Problem, found, advice);
         }
         if corrupt > 0 {

@@ -33,7 +33,8 @@ const SYNC_LIMIT_MS_MIN: u64 = 2_000;
 const INIT_LIMIT_MS_MIN: u64 = 10_000;
 /// A cautious rate at which a member receives or loads its data: 100 MB in a second.
 const JOIN_BYTES_PER_MS: u64 = 100_000;
-const SEARCH_BACKUP_ADVICE: &str = "zk snapshot-top searches a backup without load on the servers.";
+const SEARCH_BACKUP_ADVICE: &str =
+    "zk files snapshot-top searches a backup without load on the servers.";
 
 pub(super) fn check_members(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
     let read_log = "Read the end of its log. It names the servers that it cannot reach.";
@@ -225,8 +226,8 @@ pub(super) fn check_syncs(examination: &EnsembleExamination, outcome: &mut Check
 }
 
 pub(super) fn check_purging(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
-    let advice = "A full disk stops the server. Set autopurge.purgeInterval=1, or run zk purge \
-                  regularly.";
+    let advice = "A full disk stops the server. Set autopurge.purgeInterval=1, or run zk files \
+                  purge regularly.";
     for server in &examination.survey.servers {
         let is_enabled = outcome.known(server, server.metric::<u8>("autopurge_enabled"));
         let found = match (is_enabled, server.setting::<u64>("dataLogSize")) {

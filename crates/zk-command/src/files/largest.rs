@@ -1,4 +1,4 @@
-//! `zk snapshot-top`: prints the largest subtrees of a snapshot. Apache's
+//! `zk files snapshot-top`: prints the largest subtrees of a snapshot. Apache's
 //! `zkSnapshotRecursiveSummaryToolkit.sh` answers the same question.
 
 use std::cmp::Reverse;

@@ -1,4 +1,4 @@
-//! `zk restore-points`: shows which earlier states the files of a server can rebuild.
+//! `zk files restore-points`: shows which earlier states the files of a server can rebuild.
 
 use std::collections::BTreeMap;
 use std::mem;

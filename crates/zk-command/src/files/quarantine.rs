@@ -1,4 +1,4 @@
-//! `zk quarantine`: lists, describes and removes the data that a server has quarantined.
+//! `zk files quarantine`: lists, describes and removes the data that a server has quarantined.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ pub(crate) struct DirectoryArgs {
 pub(crate) struct CopyArgs {
     #[command(flatten)]
     dirs: DirectoryArgs,
-    /// The number that `zk quarantine list` prints
+    /// The number that `zk files quarantine list` prints
     number: u32,
 }
 
@@ -86,7 +86,7 @@ impl CopyArgs {
         match copies.into_iter().find(|copy| copy.number == self.number) {
             Some(copy) => Ok((store, copy)),
             None => Err(CliError::InvalidData(format!(
-                "there is no copy {}: `zk quarantine list` prints the numbers",
+                "there is no copy {}: `zk files quarantine list` prints the numbers",
                 self.number
             ))),
         }
@@ -96,7 +96,7 @@ impl CopyArgs {
 fn read_command(copy: &QuarantinedCopy) -> String {
     let (data, logs) = (copy.data_dir.display(), copy.data_log_dir.display());
     match (copy.kind, &copy.files[..]) {
-        (QuarantineKind::Truncated, [(log, _)]) => format!("zk txnlog {}", log.display()),
+        (QuarantineKind::Truncated, [(log, _)]) => format!("zk files txnlog {}", log.display()),
         _ if copy.data_dir == copy.data_log_dir => format!("zk restore {data} --output copy.zk"),
         _ => format!("zk restore {data} --logs {logs} --output copy.zk"),
     }

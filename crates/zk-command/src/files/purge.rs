@@ -1,4 +1,4 @@
-//! `zk purge`: removes old snapshots and logs, as Apache's `zkCleanup.sh` does.
+//! `zk files purge`: removes old snapshots and logs, as Apache's `zkCleanup.sh` does.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! `zk snapshot-diff`: compares the znodes of two snapshots. Apache's `zkSnapshotComparer.sh`
+//! `zk files snapshot-diff`: compares the znodes of two snapshots. Apache's `zkSnapshotComparer.sh`
 //! compares the sizes of subtrees. This command also compares data, ACLs and Stats.
 
 use std::io::{self, Write};
