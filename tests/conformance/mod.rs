@@ -1,7 +1,7 @@
 //! The conformance suite: every rule is checked against every recipe.
 //!
 //! ```text
-//!  descriptions ─► families ─► Recipe { start, work, check_promise, stop }
+//!  descriptions ─► families ─► Recipe { start, work, check_guarantee, stop }
 //!                                 ▲
 //!  rules, situations ─► TestRun ──┘──► subject, peer ─► Network (faults) ─► a real server
 //! ```

@@ -26,7 +26,7 @@ pub(crate) trait Recipe {
     async fn work(&mut self, actors: &Actors) -> Result<()>;
 
     /// Compares the results that the subject got with the state that the peer sees.
-    async fn check_promise(&mut self, actors: &Actors) -> Result<()>;
+    async fn check_guarantee(&mut self, actors: &Actors) -> Result<()>;
 
     async fn stop(&mut self, actors: &Actors) -> Result<()>;
 

@@ -184,7 +184,7 @@ impl TestRun {
                     LifecycleStep::Stop => self.recipe.stop(&self.actors),
                     LifecycleStep::Check => {
                         sleep(SETTLE_TIME).await;
-                        self.recipe.check_promise(&self.actors)
+                        self.recipe.check_guarantee(&self.actors)
                     }
                 };
                 let result = timeout(WAIT_MAX, call).await.context("it waits forever");

@@ -76,7 +76,8 @@ fn an_interrupted_restore_can_be_repeated() {
 
     restore_and_compare(&mut ensemble, &expected);
     let old_data = "ssh zk1 'cd /var/lib/zk-server
-        zk restore $(ls -d version-2/*.overwritten | head -1) --output old.zk; zk files snapshot old.zk'";
+        zk restore $(ls -d version-2/*.overwritten | head -1) --output old.zk
+        zk files snapshot old.zk'";
     assert!(page.run(old_data, &mut ensemble).contains("/later"));
 }
 

@@ -358,7 +358,7 @@ async fn a_server_stops_with_a_reason_if_its_data_is_deleted_or_moved() {
         let (mut child, address, log) = start_foreground(dir.path(), "");
         let mut client = open_session(address).await;
         client.call_ok(create_request("/a", b"")).await.unwrap();
-        corrupt(&dir.path().join("data")).unwrap();
+        corruption(&dir.path().join("data")).unwrap();
         client.send(&[create_request("/b", b"")]).await.unwrap();
         let reply = client.receive_frame().await.unwrap();
         assert_eq!(reply, None, "the write was acknowledged");

@@ -246,7 +246,7 @@ impl<T: Send + Sync + 'static> Config<T> {
 }
 
 /// A value that has passed the check.
-struct ValidValue<T> {
+struct ValidatedConfig<T> {
     /// The bytes of the value, with the fields that `T` does not know.
     data: Bytes,
     value: Arc<T>,
@@ -262,9 +262,9 @@ struct ConfigUpdater<T> {
     /// The bytes of the value that the readers have.
     current_data: Option<Bytes>,
     /// The last valid published value.
-    published: Option<ValidValue<T>>,
+    published: Option<ValidatedConfig<T>>,
     /// The staged value that this client uses instead.
-    staged: Option<ValidValue<T>>,
+    staged: Option<ValidatedConfig<T>>,
 }
 
 impl<T> Drop for ConfigUpdater<T> {
@@ -369,7 +369,7 @@ impl<T> ConfigUpdater<T> {
     }
 
     /// Returns the staged value if it applies to this client and is valid.
-    fn decode_staged(&self, snapshot: &Snapshot) -> Option<ValidValue<T>> {
+    fn decode_staged(&self, snapshot: &Snapshot) -> Option<ValidatedConfig<T>> {
         let path = child_path(&self.path, STAGED_NODE);
         let node = snapshot.get(&path)?;
         let staged = match StagedValue::decode(node.data()) {
@@ -395,10 +395,10 @@ impl<T> ConfigUpdater<T> {
     }
 
     /// Decodes and checks a value. Logs a warning with `path` if the value is invalid.
-    fn decode(&self, path: &str, data: Bytes) -> Result<ValidValue<T>> {
+    fn decode(&self, path: &str, data: Bytes) -> Result<ValidatedConfig<T>> {
         let decode = || {
             let value = allow_blocking(|| (self.decode)(&data))?;
-            Ok(ValidValue {
+            Ok(ValidatedConfig {
                 data,
                 value: Arc::new(value),
             })

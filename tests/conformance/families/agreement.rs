@@ -54,7 +54,7 @@ impl Recipe for BarrierRound {
         Ok(())
     }
 
-    async fn check_promise(&mut self, actors: &Actors) -> Result<()> {
+    async fn check_guarantee(&mut self, actors: &Actors) -> Result<()> {
         let is_open = barrier(&actors.peer).wait_timeout(DELAY).await?;
         ensure!(self.is_set != Some(is_open), "the peer passes: {is_open}");
         Ok(())
@@ -119,7 +119,7 @@ impl Recipe for DoubleBarrierRound {
         Ok(worked.map_err(zk_recipes::Error::from)?)
     }
 
-    async fn check_promise(&mut self, _: &Actors) -> Result<()> {
+    async fn check_guarantee(&mut self, _: &Actors) -> Result<()> {
         sleep(DELAY).await;
         self.peer
             .as_mut()
@@ -221,7 +221,7 @@ impl Recipe for CommitRound {
         self.vote_against(&actors.subject).await
     }
 
-    async fn check_promise(&mut self, actors: &Actors) -> Result<()> {
+    async fn check_guarantee(&mut self, actors: &Actors) -> Result<()> {
         if let Some(proposal) = self.peer_proposal.take() {
             timeout(DELAY, self.vote_against(&actors.peer))
                 .await

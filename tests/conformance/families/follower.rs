@@ -105,7 +105,7 @@ impl Recipe for Follower {
         self.wait_for_published_value().await
     }
 
-    async fn check_promise(&mut self, _: &Actors) -> Result<()> {
+    async fn check_guarantee(&mut self, _: &Actors) -> Result<()> {
         self.wait_for_published_value().await?;
         ensure!(self.is_stale() != Some(true), "the copy stays stale");
         Ok(())

@@ -132,7 +132,7 @@ impl Recipe for Holder {
         Ok(())
     }
 
-    async fn check_promise(&mut self, actors: &Actors) -> Result<()> {
+    async fn check_guarantee(&mut self, actors: &Actors) -> Result<()> {
         if self.held.is_none() && self.properties.outlives_session && !self.is_released {
             // After an interrupted call, the subject may have the resource until its time is over.
             return Ok(());

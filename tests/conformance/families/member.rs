@@ -65,7 +65,7 @@ impl Recipe for Member {
         Ok(())
     }
 
-    async fn check_promise(&mut self, actors: &Actors) -> Result<()> {
+    async fn check_guarantee(&mut self, actors: &Actors) -> Result<()> {
         let value = (self.read)(&actors.peer).await?;
         if self.membership.is_some() {
             let expected = self.possible_values;

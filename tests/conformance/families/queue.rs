@@ -80,7 +80,7 @@ impl Recipe for QueueUser {
     }
 
     /// The subject drops its stream, and the peer consumes the remaining items.
-    async fn check_promise(&mut self, actors: &Actors) -> Result<()> {
+    async fn check_guarantee(&mut self, actors: &Actors) -> Result<()> {
         self.consumer = None;
         sleep(DELAY).await;
         let mut consumer = (self.consume)(&actors.peer);

@@ -45,7 +45,7 @@ impl Recipe for Counter {
         self.take_number(&actors.subject).await
     }
 
-    async fn check_promise(&mut self, actors: &Actors) -> Result<()> {
+    async fn check_guarantee(&mut self, actors: &Actors) -> Result<()> {
         self.take_number(&actors.peer).await
     }
 
@@ -109,7 +109,7 @@ impl Recipe for Writer {
         self.writes.count(write).await
     }
 
-    async fn check_promise(&mut self, actors: &Actors) -> Result<()> {
+    async fn check_guarantee(&mut self, actors: &Actors) -> Result<()> {
         let value = (self.read)(&actors.peer).await?.map_or(0, i64::from);
         ensure!(self.writes.allows(value), "{value} after {:?}", self.writes);
         self.writes = WriteCount {

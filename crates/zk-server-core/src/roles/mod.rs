@@ -2,7 +2,7 @@
 //! committed.
 //!
 //! ```text
-//! Core ── Replica       the tree, and the sessions, connections and watches of this server's clients
+//! Core ── Replica       the tree, the sessions, connections and watches of this server's clients
 //!   └──── CoreMode
 //!         ├─ Standalone    makes transactions; its own disk commits them
 //!         └─ Member        an Election, and one role after the other:

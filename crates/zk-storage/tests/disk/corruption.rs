@@ -79,11 +79,11 @@ fn end_of_entries(disk: &MemoryFileSystem, log: &str) -> usize {
 fn with_corrupt_file(
     disk: &MemoryFileSystem,
     name: &str,
-    corrupt: impl FnOnce(&mut Vec<u8>),
+    change: impl FnOnce(&mut Vec<u8>),
 ) -> MemoryFileSystem {
     let corrupt = disk.fork();
     let mut content = corrupt.content(&data_path(name)).unwrap();
-    corrupt(&mut content);
+    change(&mut content);
     corrupt.put_file(&data_path(name), &content);
     corrupt
 }

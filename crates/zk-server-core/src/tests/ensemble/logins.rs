@@ -4,7 +4,7 @@ use super::*;
 use crate::tests::add_auth_request;
 
 /// Runs a test for each server, with a client of server 1 that owns `/lock`.
-fn at_each_server(test: fn(&mut CoreEnsemble, EnsembleClient, ServerId)) {
+fn for_each_server(test: fn(&mut CoreEnsemble, EnsembleClient, ServerId)) {
     for (id, has_masters) in [(1, false), (2, false), (3, false), (4, false), (4, true)] {
         let mut ensemble = CoreEnsemble::with_settings(3, 1, |settings| {
             settings.has_observer_masters = has_masters
@@ -20,7 +20,7 @@ fn at_each_server(test: fn(&mut CoreEnsemble, EnsembleClient, ServerId)) {
 
 #[test]
 fn an_unauthenticated_client_neither_moves_nor_ends_a_session() {
-    at_each_server(|ensemble, mut holder, id| {
+    for_each_server(|ensemble, mut holder, id| {
         let mut other = ensemble.resume(id, &holder);
         ensemble.call_ok(&mut holder, set_data_request("/lock", "1"));
         ensemble
@@ -32,7 +32,7 @@ fn an_unauthenticated_client_neither_moves_nor_ends_a_session() {
 
 #[test]
 fn an_unauthenticated_client_does_not_keep_a_session_alive() {
-    at_each_server(|ensemble, holder, id| {
+    for_each_server(|ensemble, holder, id| {
         ensemble.run_for(Duration::from_secs(3));
         let other = ensemble.resume(id, &holder);
         ensemble.run_for(Duration::from_secs(3));
@@ -45,7 +45,7 @@ fn an_unauthenticated_client_does_not_keep_a_session_alive() {
 
 #[test]
 fn a_login_moves_the_session_before_the_requests_behind_it() {
-    at_each_server(|ensemble, holder, id| {
+    for_each_server(|ensemble, holder, id| {
         let mut moved = ensemble.resume(id, &holder);
         let login = ensemble.send(&mut moved, add_auth_request("a:b"));
         ensemble.call_ok(&mut moved, set_data_request("/lock", "1"));
@@ -55,7 +55,7 @@ fn a_login_moves_the_session_before_the_requests_behind_it() {
 
 #[test]
 fn a_write_behind_a_late_login_does_not_follow_the_next_connection() {
-    at_each_server(|ensemble, holder, id| {
+    for_each_server(|ensemble, holder, id| {
         let mut abandoned = ensemble.resume(id, &holder);
         let mut next = ensemble.resume(ensemble.leader(), &holder);
         ensemble.send(&mut next, add_auth_request("a:b"));
