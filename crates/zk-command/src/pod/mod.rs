@@ -1,4 +1,4 @@
-//! `zk pod`: the binaries in the pods of the Helm chart. They keep the membership equal to the
+//! `zk pod`: the processes in the pods of the Helm chart. They keep the membership equal to the
 //! replicas of the StatefulSets (ADR 23).
 //!
 //! [`start`] and [`changes`] gather facts with [`files`] and [`network`], and act. Only
