@@ -15,7 +15,7 @@
 //!
 //! | log | unreadable entry | verdict |
 //! |---|---|---|
-//! | newest | before the [flushed mark](crate::log::mark) | corruption: it was acknowledged |
+//! | newest | before the flushed mark | corruption: it was acknowledged |
 //! | newest | shape of a tear, and no complete entry over 8 MiB (one batch) later | tear, cut off |
 //! | newest | anything else | corruption |
 //! | older | the next log contains the missing transaction | tear, skipped |

@@ -6,7 +6,7 @@
 //! log.
 //!
 //! Only the end of the newest log can be in this state. This module writes the end again, from
-//! where the [flushed mark](crate::log::mark) ends, and syncs all other files.
+//! where the [flushed mark](crate::log::flushed_mark) ends, and syncs all other files.
 
 use std::path::Path;
 

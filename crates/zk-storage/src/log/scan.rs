@@ -21,7 +21,7 @@
 //!
 //! Complete entries of the same batch can follow a tear, if the disk wrote their sectors. They were
 //! not acknowledged, because the server acknowledges nothing of an incomplete batch.
-//! [`crate::recover`] limits how far they may reach. It also uses the [flushed mark](super::mark),
+//! [`crate::recover`] limits how far they may reach. It also uses the flushed mark,
 //! which proves what was acknowledged.
 //!
 //! The shape cannot distinguish these cases from a tear:
