@@ -107,12 +107,13 @@ async fn small_servers_survive_each_leak() {
         join_all((0..4).map(|writer| leak_until_refused(&zk, leak, writer))).await;
 
         // Server 3 gets a snapshot, while these writes cause further ones.
+        ensemble.docker(&["stop"], 3, &[]);
         ensemble.docker(
-            &["exec"],
+            &["run", "--rm", "--entrypoint=rm", "--volumes-from"],
             3,
-            &["rm", "-r", "/data/version-2", "/datalog/version-2"],
+            &[image_name(), "-r", "/data/version-2", "/datalog/version-2"],
         );
-        ensemble.docker(&["restart"], 3, &[]);
+        ensemble.docker(&["start"], 3, &[]);
         for round in 0..150 {
             zk.set("/large", vec![round; 900_000]).await.unwrap();
         }

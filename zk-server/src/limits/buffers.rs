@@ -8,7 +8,7 @@ use crate::metrics::container_and_machine_bytes;
 /// The value of `limits.bytesPerPeer`.
 pub(crate) fn bytes_per_peer_max(config: &Config) -> usize {
     let configured = config.limits.bytes_per_peer_max;
-    configured.map_or_else(|| (memory_bytes() / 4).min(128 << 20), NonZeroUsize::get)
+    configured.map_or_else(|| (memory_bytes() / 6).min(128 << 20), NonZeroUsize::get)
 }
 
 /// When this many bytes of transactions are not on disk yet, the loop takes no more packets from

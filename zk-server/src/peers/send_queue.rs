@@ -40,7 +40,9 @@ pub(crate) struct ChunkStream {
 /// The queue between the loop and the task of one link. The loop never waits for it.
 #[derive(Debug)]
 pub(crate) struct SendQueue {
-    bytes_max: AtomicUsize,
+    bytes_max: usize,
+    /// See [`Self::on_chunk_written`].
+    catch_up_bytes: AtomicUsize,
     /// Bytes of packets that were posted but not written.
     unwritten_bytes: AtomicUsize,
     queued_items: Mutex<Vec<ToPeer>>,
@@ -56,7 +58,8 @@ pub(crate) struct SendQueue {
 impl SendQueue {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
-            bytes_max: AtomicUsize::new(bytes_max),
+            bytes_max,
+            catch_up_bytes: AtomicUsize::new(0),
             unwritten_bytes: AtomicUsize::new(0),
             queued_items: Mutex::default(),
             items_available: Notify::new(),
@@ -82,7 +85,7 @@ impl SendQueue {
     /// `false`.
     pub(crate) fn post(&self, items: Vec<ToPeer>) -> bool {
         let bytes = items.iter().filter_map(packets_of).map(Bytes::len).sum();
-        if self.unwritten_bytes.fetch_add(bytes, Relaxed) > self.bytes_max.load(Relaxed) {
+        if self.unwritten_bytes.fetch_add(bytes, Relaxed) > self.limit_bytes() {
             self.close();
             return false;
         }
@@ -104,7 +107,7 @@ impl SendQueue {
     /// Whether the queue is more than half full. Senders that can wait should then do so, before
     /// the queue overflows and the link closes.
     pub(crate) fn is_half_full(&self) -> bool {
-        self.unwritten_bytes.load(Relaxed) > self.bytes_max.load(Relaxed) / 2
+        self.unwritten_bytes.load(Relaxed) > self.limit_bytes() / 2
     }
 
     /// Takes all items that were posted since the last call, at least one. Returns `None` after the
@@ -134,14 +137,23 @@ impl SendQueue {
     }
 
     pub(super) fn on_written(&self, bytes: usize) {
-        self.unwritten_bytes.fetch_sub(bytes, Relaxed);
+        let rest = self.unwritten_bytes.fetch_sub(bytes, Relaxed) - bytes;
+        if rest == 0 {
+            self.catch_up_bytes.store(0, Relaxed);
+        }
     }
 
     /// Raises the queue's limit by the part of a snapshot or of the log that was written. Later
     /// packets wait for the end of that transfer. Without the higher limit, many writes during
     /// that time would always close the link, and the learner would never catch up.
+    /// The ordinary limit returns when the queue is empty.
     pub(super) fn on_chunk_written(&self, bytes: usize) {
-        self.bytes_max.fetch_add(bytes, Relaxed);
+        self.catch_up_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    fn limit_bytes(&self) -> usize {
+        self.bytes_max
+            .saturating_add(self.catch_up_bytes.load(Relaxed))
     }
 
     /// Closes the link after it has sent all posted items, or after a time limit.
@@ -225,6 +237,18 @@ mod tests {
         assert!(outgoing.post(packets_of_size(1)));
         assert!(!outgoing.post(packets_of_size(1)));
         outgoing.closed().await;
+    }
+
+    #[tokio::test]
+    async fn the_ordinary_limit_returns_when_the_learner_has_caught_up() {
+        let outgoing = SendQueue::new(10);
+        outgoing.on_chunk_written(100);
+        assert!(outgoing.post(packets_of_size(50)));
+        outgoing.on_written(20);
+        assert!(outgoing.post(packets_of_size(1)));
+        outgoing.on_written(31);
+        assert!(outgoing.post(packets_of_size(11)));
+        assert!(!outgoing.post(packets_of_size(1)));
     }
 
     #[tokio::test]
