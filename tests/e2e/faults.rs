@@ -25,7 +25,10 @@ use zk_tests::{
 };
 
 const WAIT_MAX: Duration = Duration::from_secs(20);
-const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
+/// The `syncLimit`. A server closes all connections if one confirmation takes longer, so it must
+/// exceed the delays of a busy machine.
+const SYNC_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long the remaining members may take to notice a fault, elect a leader and serve.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of writes that show that an ensemble works.
@@ -108,7 +111,7 @@ impl FaultCampaign {
         let settings = EnsembleSettings::new(&vec![ServerKind::Ours; members])
             .with_faulty_links()
             .set("tickTime", "100")
-            .set("syncLimit", "6")
+            .set("syncLimit", &(SYNC_TIMEOUT.as_millis() / 100).to_string())
             .set("snapCount", "2000");
         let ensemble = Ensemble::start(&settings);
         let settings = LoadSettings {
@@ -161,7 +164,7 @@ impl FaultCampaign {
             }
             AllKilled => self.kill_and_restart(&self.ensemble.sids(), load),
             LeaderPaused => self.pause_member(leader, SESSION_TIMEOUT.mul_f64(1.5), load),
-            FollowerPaused => self.pause_member(follower, Duration::from_millis(700), load),
+            FollowerPaused => self.pause_member(follower, SYNC_TIMEOUT.mul_f64(1.2), load),
             LeaderIsolated => {
                 self.ensemble.links().partition(&[leader], &others);
                 self.assert_quorum_serves(&others, load);
@@ -317,8 +320,8 @@ impl FaultCampaign {
     /// Waits for much less than `syncLimit`, so that links survive, or for much longer, so that
     /// they end.
     fn sleep_during_fault(&mut self) {
-        let pause = [300, 900].choose(&mut self.random).unwrap();
-        thread::sleep(Duration::from_millis(*pause));
+        let factor = [0.5, 1.5].choose(&mut self.random).unwrap();
+        thread::sleep(SYNC_TIMEOUT.mul_f64(*factor));
     }
 }
 
