@@ -80,7 +80,7 @@ pub(crate) fn python_command(script: &str, servers: &str) -> Command {
     command
 }
 
-/// Starts a program with a pipe as its input. Also returns the lines of its output.
+/// Starts a command with a pipe as its input. Also returns the lines of its output.
 pub(crate) fn spawn_piped(command: &mut Command) -> (Child, Lines<BufReader<ChildStdout>>) {
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.spawn().unwrap();
@@ -88,14 +88,14 @@ pub(crate) fn spawn_piped(command: &mut Command) -> (Child, Lines<BufReader<Chil
     (child, lines)
 }
 
-/// Writes the whole input of a program, and closes the pipe.
+/// Writes the whole input of a command, and closes the pipe.
 pub(crate) fn send_input(child: &mut Child, input: &str) {
     let mut stdin = child.stdin.take().unwrap();
     stdin.write_all(input.as_bytes()).unwrap();
 }
 
-/// Runs a program that must succeed. Returns its output and its errors.
-pub(crate) fn run_program(command: &mut Command, input: &str) -> (String, String) {
+/// Runs a command that must succeed. Returns its output and its errors.
+pub(crate) fn run_command(command: &mut Command, input: &str) -> (String, String) {
     command.stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
     // The input fits into the pipe, so unread output cannot block this write.

@@ -1,4 +1,4 @@
-//! The suites that `cargo xtask` runs. They are one program, because they share scenarios.
+//! The suites that `cargo xtask` runs. They are one binary, because they share scenarios.
 
 mod common;
 mod conformance;

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use zk_tests::{GuidePage, wait_until};
 
-use crate::common::{WAIT_MAX, run_program};
+use crate::common::{WAIT_MAX, run_command};
 
 const DIST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/dist");
 
@@ -39,7 +39,7 @@ impl DebianSystem {
             .args(options.split_whitespace())
             .arg(format!("{DIST}:/dist:ro"))
             .args(network);
-        let (id, _) = run_program(docker.args(["zk-tests-debian", "sh", "-c", boot]), "");
+        let (id, _) = run_command(docker.args(["zk-tests-debian", "sh", "-c", boot]), "");
         let system = Self {
             container: id.trim().to_owned(),
         };
@@ -54,7 +54,7 @@ impl DebianSystem {
     }
 
     fn run(&self, script: &str) -> String {
-        run_program(&mut self.command(script), "").0
+        run_command(&mut self.command(script), "").0
     }
 
     fn wait_for(&self, script: &str) {
@@ -70,7 +70,7 @@ impl DebianSystem {
 impl Drop for DebianSystem {
     fn drop(&mut self) {
         let mut docker = Command::new("docker");
-        run_program(docker.args(["rm", "--force", &self.container]), "");
+        run_command(docker.args(["rm", "--force", &self.container]), "");
     }
 }
 
@@ -91,7 +91,7 @@ impl DebianNetwork {
             "--label=zk-testkit=package",
             &name,
         ];
-        run_program(Command::new("docker").args(create), "");
+        run_command(Command::new("docker").args(create), "");
         let systems = ["desk", "zk1", "zk2", "zk3", "zk4"].map(|host| {
             let system = DebianSystem::boot_with(&[
                 "--network",
@@ -129,7 +129,7 @@ impl DebianNetwork {
 impl Drop for DebianNetwork {
     fn drop(&mut self) {
         self.systems.clear();
-        run_program(
+        run_command(
             Command::new("docker").args(["network", "rm", &self.name]),
             "",
         );
@@ -146,7 +146,7 @@ fn read_commands(page: &str, headings: &[&str]) -> String {
 
 #[test]
 fn the_release_files_work_on_debian() {
-    run_program(
+    run_command(
         Command::new("bash").args(["-euo", "pipefail", "-c", BUILD_IMAGE]),
         "",
     );

@@ -2,7 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test")]
 #![expect(
     clippy::print_stdout,
-    reason = "a failed test shows the output of its program"
+    reason = "a failed test shows the output of its binary"
 )]
 
 use std::process::Stdio;
@@ -15,8 +15,8 @@ use zk_testkit::{OpCode, TestServer};
 /// The time limit for each wait, even on a busy machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn start_example(program: &str, args: &[&str]) -> (Child, Lines<BufReader<ChildStdout>>) {
-    let mut child = Command::new(program)
+fn start_example(binary: &str, args: &[&str]) -> (Child, Lines<BufReader<ChildStdout>>) {
+    let mut child = Command::new(binary)
         .args(args)
         .stdout(Stdio::piped())
         .kill_on_drop(true)
@@ -120,11 +120,11 @@ async fn a_transfer_is_done_once_although_its_process_is_killed() {
 async fn a_transfer_is_done_once_although_its_reply_is_lost() {
     let server = TestServer::start().await.unwrap();
     let proxy = server.proxy().await.unwrap();
-    let program = env!("CARGO_BIN_EXE_transaction");
+    let binary = env!("CARGO_BIN_EXE_transaction");
     let reply_lost = proxy.drop_reply(OpCode::MULTI);
     for (name, balance) in [("one", "90"), ("one", "90"), ("two", "80")] {
         let address = proxy.connect_string();
-        let (child, mut lines) = start_example(program, &[&address, "transfer", name]);
+        let (child, mut lines) = start_example(binary, &[&address, "transfer", name]);
         assert!(read_line(&mut lines).await.is_some());
         assert_exits_successfully(child).await;
         let client = server.client().await.unwrap();

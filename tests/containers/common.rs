@@ -20,7 +20,7 @@ use zk_tests::{
 pub(crate) const IMAGE_TAG: &str = "latest";
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The name of the tested image. Fails the test if the image may contain old programs.
+/// The name of the tested image. Fails the test if the image may contain old binaries.
 pub(crate) fn image_name() -> &'static str {
     assert!(
         std::env::var_os("ZK_TESTS_BINARIES").is_some(),
@@ -83,21 +83,21 @@ pub(crate) fn uptime_seconds() -> f64 {
     Uptime::current().unwrap().uptime
 }
 
-/// Runs a program with this standard input, and returns its standard output.
-pub(crate) fn run_program(program: &str, arguments: &[&str], input: &str) -> String {
-    try_run_program(program, arguments, input).unwrap_or_else(|error| panic!("{error}"))
+/// Runs a binary with this standard input, and returns its standard output.
+pub(crate) fn run_command(binary: &str, arguments: &[&str], input: &str) -> String {
+    try_run_command(binary, arguments, input).unwrap_or_else(|error| panic!("{error}"))
 }
 
 /// Removes what a test has made. A failure is only printed, because the test may have failed
 /// already.
-pub(crate) fn run_cleanup_program(program: &str, arguments: &[&str]) {
-    if let Err(error) = try_run_program(program, arguments, "") {
+pub(crate) fn run_cleanup_command(binary: &str, arguments: &[&str]) {
+    if let Err(error) = try_run_command(binary, arguments, "") {
         eprintln!("{error}");
     }
 }
 
-fn try_run_program(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
-    let mut child = Command::new(program)
+fn try_run_command(binary: &str, arguments: &[&str], input: &str) -> Result<String, String> {
+    let mut child = Command::new(binary)
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -110,7 +110,7 @@ fn try_run_program(program: &str, arguments: &[&str], input: &str) -> Result<Str
     let output = child.wait_with_output().unwrap();
     if !output.status.success() {
         let errors = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("{program} {arguments:?}: {errors}"));
+        return Err(format!("{binary} {arguments:?}: {errors}"));
     }
     Ok(String::from_utf8(output.stdout).unwrap())
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 use zk_client::Client;
 
-use crate::common::{image_name, run_cleanup_program, run_program};
+use crate::common::{image_name, run_cleanup_command, run_command};
 
 /// The services of a compose file. Dropping this removes them, even if the test has failed.
 struct ComposeProject {
@@ -31,14 +31,14 @@ impl ComposeProject {
 
     fn run_compose(&self, arguments: &[&str]) -> String {
         let file = ["--file", self.file.to_str().unwrap()];
-        run_program("docker-compose", &[&file, arguments].concat(), "")
+        run_command("docker-compose", &[&file, arguments].concat(), "")
     }
 }
 
 impl Drop for ComposeProject {
     fn drop(&mut self) {
         let file = self.file.to_str().unwrap();
-        run_cleanup_program("docker-compose", &["--file", file, "down", "--volumes"]);
+        run_cleanup_command("docker-compose", &["--file", file, "down", "--volumes"]);
     }
 }
 

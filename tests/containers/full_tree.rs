@@ -3,7 +3,7 @@
 use futures::future::join_all;
 use zk_client::{Acl, Client, ErrorKind, Id, Perms, Txn};
 
-use crate::common::{image_name, run_cleanup_program, run_program, wait_until};
+use crate::common::{image_name, run_cleanup_command, run_command, wait_until};
 
 const SERVERS: &str = "ZOO_SERVERS=server.1=zk1:2888:3888;2181 server.2=zk2:2888:3888;2181 \
                        server.3=zk3:2888:3888;2181";
@@ -39,7 +39,7 @@ impl SmallEnsemble {
     fn start() -> Self {
         let ensemble = Self(format!("zk-full-tree-{}", std::process::id()));
         let network = &ensemble.0;
-        run_program(
+        run_command(
             "docker",
             &[
                 "network",
@@ -57,14 +57,14 @@ impl SmallEnsemble {
                  --env=JVMFLAGS=-Dzookeeper.snapSizeLimitInKb=8000 --env"
             );
             let arguments: Vec<_> = options.split(' ').chain([SERVERS, image_name()]).collect();
-            run_program("docker", &arguments, "");
+            run_command("docker", &arguments, "");
         }
         ensemble
     }
 
     fn docker(&self, command: &[&str], id: u8, arguments: &[&str]) -> String {
         let name = format!("{}-{id}", self.0);
-        run_program("docker", &[command, &[&name], arguments].concat(), "")
+        run_command("docker", &[command, &[&name], arguments].concat(), "")
     }
 
     async fn connect(&self, id: u8) -> Client {
@@ -79,12 +79,12 @@ impl SmallEnsemble {
 impl Drop for SmallEnsemble {
     fn drop(&mut self) {
         for id in 1..=3 {
-            run_cleanup_program(
+            run_cleanup_command(
                 "docker",
                 &["rm", "--force", "--volumes", &format!("{}-{id}", self.0)],
             );
         }
-        run_cleanup_program("docker", &["network", "rm", &self.0]);
+        run_cleanup_command("docker", &["network", "rm", &self.0]);
     }
 }
 
@@ -143,7 +143,7 @@ async fn small_servers_survive_each_leak() {
         ensemble.docker(&["start"], 3, &[]);
         let read_log = format!("docker logs {}-3 2>&1", ensemble.0);
         let is_reported = async || {
-            run_program("sh", &["-c", &read_log], "").contains("may not fit into the memory")
+            run_command("sh", &["-c", &read_log], "").contains("may not fit into the memory")
         };
         wait_until("the start reports the lack of memory", is_reported).await;
     }

@@ -12,7 +12,7 @@ use zk_testkit::container::testcontainers::{
 };
 
 use crate::common::{
-    IMAGE_TAG, app_container_request, exec_script, image_name, run_program, wait_until,
+    IMAGE_TAG, app_container_request, exec_script, image_name, run_command, wait_until,
 };
 
 fn ready_check() -> Healthcheck {
@@ -38,7 +38,7 @@ async fn start_idle_container() -> ContainerAsync<GenericImage> {
 }
 
 fn docker_inspect(object: &str, format: &str) -> String {
-    let output = run_program("docker", &["inspect", "--format", format, object], "");
+    let output = run_command("docker", &["inspect", "--format", format, object], "");
     output.trim_end().to_owned()
 }
 

@@ -17,7 +17,7 @@ use zk_testkit::container::testcontainers::core::Mount;
 use zk_testkit::container::{Container, Ensemble};
 
 use crate::common::{
-    WAIT_TIMEOUT, app_container_request, ensemble_builder, run_program, uptime_seconds, wait_until,
+    WAIT_TIMEOUT, app_container_request, ensemble_builder, run_command, uptime_seconds, wait_until,
 };
 
 /// Everything that has one holder at a time.
@@ -124,8 +124,8 @@ struct Contender {
 
 impl Contender {
     async fn start(ensemble: &Ensemble, id: &'static str) -> Self {
-        let program = Mount::bind_mount(env!("CARGO_BIN_EXE_contender"), "/contender");
-        let request = app_container_request(&["/contender", id]).with_mount(program);
+        let binary = Mount::bind_mount(env!("CARGO_BIN_EXE_contender"), "/contender");
+        let request = app_container_request(&["/contender", id]).with_mount(binary);
         let container = ensemble.start_container(request).await.unwrap();
         Self { id, container }
     }
@@ -170,7 +170,7 @@ impl Contender {
 
     /// Reads the last lines of the log. `testcontainers` can only read all of them.
     fn read_reports(&self, lines: &str) -> Vec<ContenderReport> {
-        let log = run_program(
+        let log = run_command(
             "docker",
             &["logs", "--tail", lines, self.container.id()],
             "",

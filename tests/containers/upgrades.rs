@@ -7,8 +7,8 @@ use zk_testkit::container::Ensemble;
 use zk_tests::WriteLedger;
 
 use crate::common::{
-    BackgroundWriters, IMAGE_TAG, ensemble_builder, exec_script, image_name, run_cleanup_program,
-    run_program,
+    BackgroundWriters, IMAGE_TAG, ensemble_builder, exec_script, image_name, run_cleanup_command,
+    run_command,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -63,17 +63,17 @@ impl ApacheImage {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path().to_str().unwrap();
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/apache-rootfs");
-        run_program(script, &[root], "");
+        run_command(script, &[root], "");
         let name = format!("zk-tests-apache-{}", std::process::id());
         let build = ["build", "--no-cache", "--tag", &name, "--file", "-", root];
-        run_program("docker", &build, &dockerfile);
+        run_command("docker", &build, &dockerfile);
         Self(name)
     }
 }
 
 impl Drop for ApacheImage {
     fn drop(&mut self) {
-        run_cleanup_program("docker", &["image", "rm", &self.0]);
+        run_cleanup_command("docker", &["image", "rm", &self.0]);
     }
 }
 

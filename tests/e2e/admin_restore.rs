@@ -13,7 +13,7 @@ use zk_tests::{Ensemble, EnsembleSettings, GuidePage, create, read_synced_tree};
 
 use super::reconfig::{incremental_reconfig, read_membership, send_reconfig, voters};
 use super::securing::prepare_curl;
-use crate::common::{WAIT_MAX, connect, create_persistent, run_program, wait_for_value};
+use crate::common::{WAIT_MAX, connect, create_persistent, run_command, wait_for_value};
 
 const SUPER_USER: &str = "-HAuthorization: digest super:golden";
 const RATE_LIMIT_KEY: &str = "admin.rateLimiterIntervalInMS";
@@ -37,7 +37,7 @@ fn curl(ensemble: &Ensemble, sid: u8, command: &str, args: &[&str]) -> (u16, Str
     let url = format!("{scheme}://{host}:8080/commands/{command}");
     curl.args(["--noproxy", "*", "-sSw", " %{http_code}", &url])
         .args(args);
-    let (printed, _) = run_program(curl.current_dir(ensemble.directory()), "");
+    let (printed, _) = run_command(curl.current_dir(ensemble.directory()), "");
     let (body, status) = printed.rsplit_once(' ').unwrap();
     (status.parse().unwrap(), body.to_owned())
 }

@@ -12,7 +12,7 @@ use zk_tests::{Ensemble, EnsembleSettings, GuidePage, PeerType, binary_path, rea
 use super::backup::restore;
 use super::reconfig::{ReconfigWriters, read_membership, voters};
 use super::securing::give_files_to;
-use crate::common::{WAIT_MAX, connect, create_persistent, run_program, wait_for_value};
+use crate::common::{WAIT_MAX, connect, create_persistent, run_command, wait_for_value};
 
 fn read_page() -> GuidePage {
     // The members share one machine, so their settings name their hosts.
@@ -196,7 +196,7 @@ fn the_first_zoo_cfg_undoes_a_reconfig_only_together_with_a_restore() {
 fn a_copy_of_the_data_does_not_start_with_the_members_of_the_original() {
     let settings = EnsembleSettings::new(&[Ours; 3]).with_reconfig_enabled();
     let mut original = Ensemble::start(&settings);
-    run_program(&mut member_command(&original, &["remove", "3"]), "");
+    run_command(&mut member_command(&original, &["remove", "3"]), "");
     original.stop(1);
     let mut copy = Ensemble::start(&settings);
     copy.stop(1);
@@ -238,7 +238,7 @@ fn unsafe_changes_are_refused() {
     assert_refused(&ensemble, &["remove", "2"], "would lose the quorum: 1 of 2");
     assert_eq!(voters(&read_membership(&ensemble, 1).unwrap()), [1, 2, 3]);
     ensemble.spawn(4);
-    run_program(&mut member_command(&ensemble, &["replace", "3", &line]), "");
+    run_command(&mut member_command(&ensemble, &["replace", "3", &line]), "");
     assert_voters(&ensemble, &[1, 2, 4]);
 }
 
@@ -252,7 +252,7 @@ fn a_change_is_refused_if_the_membership_changed_during_the_wait() {
         .lines()
         .map(Result::unwrap);
     assert!(errors.any(|line| line.contains("waiting for server 4")));
-    run_program(&mut member_command(&ensemble, &["remove", "2"]), "");
+    run_command(&mut member_command(&ensemble, &["remove", "2"]), "");
     ensemble.spawn(4);
     let error = errors.last().unwrap();
     assert!(error.contains("another client has changed"), "{error}");

@@ -19,7 +19,7 @@ use zk_tests::{
     prepare_load, wait_until,
 };
 
-use crate::common::{WAIT_MAX, connect, create_persistent, run_program};
+use crate::common::{WAIT_MAX, connect, create_persistent, run_command};
 
 /// The checks that show whether the servers are one ensemble that works.
 const UNITY_CHECKS: [&str; 6] = [
@@ -245,7 +245,7 @@ fn two_leaders_are_not_one_ensemble() {
         ensemble.address(1).ip()
     );
     let mut curl = Command::new("curl");
-    let (shown, _) = run_program(curl.args(["--fail", "--noproxy", "*", &url]), "");
+    let (shown, _) = run_command(curl.args(["--fail", "--noproxy", "*", &url]), "");
     assert!(shown.contains("different memberships"), "{shown}");
 }
 

@@ -10,7 +10,7 @@ use zk_tests::ServerKind::Ours;
 use zk_tests::{Ensemble, EnsembleSettings, GuidePage, binary_path, reserve_address, wait_until};
 
 use crate::common::{
-    WAIT_MAX, connect, create_persistent, run_program, spawn_piped, wait_for_value,
+    WAIT_MAX, connect, create_persistent, run_command, spawn_piped, wait_for_value,
 };
 
 fn read_page() -> GuidePage {
@@ -213,7 +213,7 @@ fn a_protection_in_any_variable_of_java_is_not_ignored() {
     let config = directory.path().join("zoo.cfg");
     fs::write(&config, "dataDir=/data\nclientPort=2181\n").unwrap();
     let mut check = Command::new(binary_path("zk-server"));
-    run_program(check.arg("check").arg(config), "");
+    run_command(check.arg("check").arg(config), "");
     for variable in zk_server::config::JVM_VARIABLES {
         check.env(variable, "-Dzookeeper.sessionRequireClientSASLAuth=true");
         let errors = String::from_utf8(check.output().unwrap().stderr).unwrap();

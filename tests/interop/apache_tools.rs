@@ -17,7 +17,7 @@ use zk_tests::{
     create_op, java_command,
 };
 
-use crate::common::{connect, run_program};
+use crate::common::{connect, run_command};
 
 const WRITE_COUNT: usize = 900;
 
@@ -37,7 +37,7 @@ fn apaches_tools_read_our_logs_and_snapshots() {
 
     let printed_by = |tool: &str, file: &Path| {
         let mut command = java_command(APACHE_CLASS_PATH);
-        run_program(command.args([tool, "-d"]).arg(file), "").0
+        run_command(command.args([tool, "-d"]).arg(file), "").0
     };
     let logs = data_files(directory.path(), "log.");
     assert!(logs.len() > 5, "{logs:?}");

@@ -21,7 +21,7 @@ use zk_tests::{
     binary_path,
 };
 
-use crate::common::{connect, golden_settings, run_program};
+use crate::common::{connect, golden_settings, run_command};
 
 const ZNODES: i32 = 1_000_000;
 /// A parent and its children.
@@ -134,7 +134,7 @@ fn start_restored(settings: &EnsembleSettings, backup: &Path) -> Ensemble {
             .arg(backup)
             .arg("--config")
             .arg(config);
-        let (printed, _) = run_program(command.args(ticket), "");
+        let (printed, _) = run_command(command.args(ticket), "");
         ticket = Some(format!("--ticket={printed}"));
     }
     ensemble.spawn_each(&RUNNING_SIDS);

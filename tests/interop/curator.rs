@@ -14,7 +14,7 @@ use zk_tests::{
 };
 
 use super::protection::{Deployment, Protection};
-use crate::common::{run_program, send_input, spawn_piped};
+use crate::common::{run_command, send_input, spawn_piped};
 
 const LOCK_ROUNDS: usize = 40;
 const TOUR_OUTPUT: &str = "first true\nagain true\nsecond false\nstill held true 1\n\
@@ -33,7 +33,7 @@ fn curator_tours_either_server() {
         let server = ServerProcess::start(kind, &deployment.settings);
         let mut tour = curator.command(deployment.address(&server), &["tour"]);
         tour.env("JDK_JAVA_OPTIONS", &deployment.java_flags);
-        let (printed, errors) = run_program(&mut tour, "");
+        let (printed, errors) = run_command(&mut tour, "");
         assert_eq!(printed, TOUR_OUTPUT, "{kind:?}, {protection:?}: {errors}");
     }
 }
@@ -50,7 +50,7 @@ fn curator_tours_the_ensemble_of_the_guide_with_its_settings_for_java() {
     let server = format!("{}:2281", ensemble.address(1).ip());
     let mut tour = java_command(&format!("{classes}:{logger}:{jars}"));
     tour.args(["@java.options", "CuratorTour", &server, "tour"]);
-    let (printed, log) = run_program(tour.current_dir(ensemble.directory()), "");
+    let (printed, log) = run_command(tour.current_dir(ensemble.directory()), "");
     assert_eq!(printed, TOUR_OUTPUT, "{log}");
     assert!(log.contains("New config event received"), "{log}");
     assert!(!log.contains(" ERROR "), "{log}");

@@ -10,7 +10,7 @@ use zk_testkit::FaultProxy;
 use zk_tests::{ServerKind, ServerProcess, ServerSettings, python_interpreter};
 
 use super::protection::{Deployment, Protection, TIMEOUT_WITHOUT_PINGS_MS};
-use crate::common::{python_command, run_program, send_input, spawn_piped};
+use crate::common::{python_command, run_command, send_input, spawn_piped};
 
 /// The output of the tour, with any server.
 const EXPECTED_OUTPUT: &str = include_str!("../scripts/kazoo_tour.expected");
@@ -85,6 +85,6 @@ fn the_script_of_the_readme_works_as_printed() {
         .replace("127.0.0.1:2181", &server.address().to_string())
         .replace(start, &format!("{start}zk.create('/a', b'again')\n"));
     let (printed, errors) =
-        run_program(Command::new(python_interpreter()).args(["-c", &script]), "");
+        run_command(Command::new(python_interpreter()).args(["-c", &script]), "");
     assert_eq!(printed, "a is b'again'\n", "{errors}");
 }

@@ -7,7 +7,7 @@ use zk_proto::quorum::EnsembleConfig;
 use zk_tests::ServerKind::{self, Apache, Ours};
 use zk_tests::{Ensemble, EnsembleSettings, PeerType, binary_path, check_members};
 
-use crate::common::{WAIT_MAX, python_command, run_program};
+use crate::common::{WAIT_MAX, python_command, run_command};
 use crate::e2e::changing_servers::change_servers_of_apache;
 use crate::e2e::reconfig::{
     ReconfigWriters, incremental_reconfig, read_membership, send_reconfig, voters,
@@ -27,7 +27,7 @@ fn kazoo_zk_and_zkcli_change_the_membership_through_any_member() {
     let all = [1, 2, 3, 4];
     let joining = ensemble.reconfig_line(4, PeerType::Participant);
     let mut kazoo = python_command("kazoo_reconfig.py", &ensemble.address(4).to_string());
-    let (printed, _) = run_program(kazoo.arg(&joining), "");
+    let (printed, _) = run_command(kazoo.arg(&joining), "");
     let config: EnsembleConfig = printed.parse().unwrap();
     assert_eq!(voters(&config), all.map(i64::from));
     wait_for_membership(&mut ensemble, &all, &config);
@@ -38,7 +38,7 @@ fn kazoo_zk_and_zkcli_change_the_membership_through_any_member() {
     zk.args(["--server", &server, "--auth", SUPER_USER]);
     let version = format!("{:x}", config.version().0);
     zk.args(["reconfig", "-v", &version, "-add", &observing]);
-    let (printed, _) = run_program(&mut zk, "");
+    let (printed, _) = run_command(&mut zk, "");
     let (_, printed) = printed.split_once('\n').unwrap();
     let config: EnsembleConfig = printed.parse().unwrap();
     assert_eq!(config.observers().count(), 1);
@@ -49,7 +49,7 @@ fn kazoo_zk_and_zkcli_change_the_membership_through_any_member() {
     let mut zkcli = Command::new(ZKCLI);
     zkcli.args(["-server", &ensemble.address(1).to_string()]);
     let script = format!("addauth digest super:golden\nreconfig -members {members}\nquit\n");
-    let (printed, _) = run_program(&mut zkcli, &script);
+    let (printed, _) = run_command(&mut zkcli, &script);
     assert!(
         printed.contains("Committed new configuration:"),
         "{printed}"

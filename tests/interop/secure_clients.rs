@@ -16,7 +16,7 @@ use zk_tests::{
 use super::protection::{
     DIGEST_MODULE, JAAS_KEY, golden, java_tls_flags, sasl_settings, with_secure_port, write_file,
 };
-use crate::common::{python_command, run_program};
+use crate::common::{python_command, run_command};
 
 fn zk_command(server: &str, flags: &str) -> Command {
     let mut zk = Command::new(binary_path("zk"));
@@ -39,7 +39,7 @@ fn assert_identity(server: &str, flags: &str, expected: &str) {
         java_client_command(server, flags),
         zk_command(server, flags),
     ] {
-        let (printed, errors) = run_program(&mut command, "");
+        let (printed, errors) = run_command(&mut command, "");
         let is_proved = |line: &&str| line.starts_with("x509: ") || line.starts_with("sasl: ");
         let proved = printed.lines().find(is_proved).unwrap_or("anonymous");
         assert_eq!(proved, expected, "{command:?}: {printed}{errors}");
@@ -48,7 +48,7 @@ fn assert_identity(server: &str, flags: &str, expected: &str) {
 
 fn assert_kazoo_identity(server: SocketAddr, options: &Value, expected: &str) {
     let mut kazoo = python_command("kazoo_secure.py", &server.to_string());
-    let (printed, errors) = run_program(kazoo.arg(options.to_string()), "");
+    let (printed, errors) = run_command(kazoo.arg(options.to_string()), "");
     assert_eq!(printed.trim_end(), expected, "{errors}");
 }
 
@@ -180,7 +180,7 @@ fn use_kerberos(kind: ServerKind) {
         .arg(&address)
         .arg(login.to_string());
     for command in [&mut zk, &mut kazoo] {
-        let (printed, errors) = run_program(command, "");
+        let (printed, errors) = run_command(command, "");
         assert!(printed.contains(expected), "{printed}{errors}");
     }
     if kind == Ours {
@@ -189,7 +189,7 @@ fn use_kerberos(kind: ServerKind) {
         // The ticket cache keeps a ticket for the old key, and the keytab gets one for the new key.
         kdc.add_key("zookeeper/localhost", "server");
         for command in [&mut zk, &mut zk_command(&address, &flags)] {
-            assert!(run_program(command, "").0.contains(expected));
+            assert!(run_command(command, "").0.contains(expected));
         }
     }
 }

@@ -7,7 +7,7 @@ use std::process::Command;
 use zk_tests::ServerKind::{Apache, Ours};
 use zk_tests::{Ensemble, EnsembleSettings, Kdc, RawClient, check_members};
 
-use crate::common::{SESSION_TIMEOUT, WAIT_MAX, connect, create_persistent, run_program};
+use crate::common::{SESSION_TIMEOUT, WAIT_MAX, connect, create_persistent, run_command};
 
 const DIGEST_JAAS: &str = r#"
     QuorumServer { org.apache.zookeeper.server.auth.DigestLoginModule required user_zk="q1"; };
@@ -30,7 +30,7 @@ fn require_tls(ensemble: &mut Ensemble) {
             keytool
                 .args(["-storepass", "secret", "-alias", "zk", "-keystore"])
                 .arg(&store);
-            run_program(keytool.args(arguments.split(' ')), "").0
+            run_command(keytool.args(arguments.split(' ')), "").0
         };
         keytool(&format!(
             "-genkeypair -keyalg EC -dname CN=zk{sid} -ext san=ip:{ip},ip:127.0.0.1"

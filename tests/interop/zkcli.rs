@@ -13,7 +13,7 @@ use zk_tests::{
 };
 
 use super::protection::{Deployment, Protection};
-use crate::common::run_program;
+use crate::common::run_command;
 
 const ZKCLI: &str = "/usr/share/zookeeper/bin/zkCli.sh";
 
@@ -23,7 +23,7 @@ fn zkcli_prints_the_same_at_either_server() {
     let [ours, apache] = run_on_both_servers(Protection::None, script, |address, _, script| {
         let mut command = Command::new(ZKCLI);
         command.arg("-server").arg(address.to_string());
-        ZkCliOutput::parse(&run_program(&mut command, script))
+        ZkCliOutput::parse(&run_command(&mut command, script))
     });
     assert_eq!(ours.lines, apache.lines);
     assert_eq!(ours.errors, apache.errors);
@@ -53,7 +53,7 @@ fn compare_answers_of_java_client(protection: Protection) {
             .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=error")
             .args(flags.split_whitespace())
             .arg("InteropClient");
-        let printed = run_program(&mut client, script).0;
+        let printed = run_command(&mut client, script).0;
         let answers = printed
             .lines()
             .map(|line| normalise_answer(serde_json::from_str(line).unwrap()));

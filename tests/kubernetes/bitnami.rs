@@ -9,7 +9,7 @@ use zk_tests::GuidePage;
 use super::client::{ClientKind, WritingClient};
 use super::cluster::{PARENT_CHART, TestNamespace, chart_path};
 use super::{THREE, create_secrets};
-use crate::common::run_program;
+use crate::common::run_command;
 
 const EARLIER_CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/bitnami-layout");
 /// The name in the guide.
@@ -24,7 +24,7 @@ fn an_ensemble_with_tls_users_log_volumes_and_other_ids_moves_here_and_back() {
         "install shop --wait --set {},{values}",
         format_image_value()
     );
-    run_program(namespace.command("helm", &install).arg(EARLIER_CHART), "");
+    run_command(namespace.command("helm", &install).arg(EARLIER_CHART), "");
     let client = WritingClient::start(namespace, ClientKind::LongSecureSession);
     let pod = &namespace.first_pod();
     namespace.zk(pod, "setAcl /written world:anyone:r,sasl:app:cdrwa");
@@ -115,6 +115,6 @@ impl<'a> GuideShell<'a> {
         let mut bash = Command::new("bash");
         bash.args(["-euo", "pipefail", "-c", &script.concat().concat()]);
         bash.env("HELM_NAMESPACE", &self.namespace.name);
-        run_program(bash.current_dir(&self.directory), "");
+        run_command(bash.current_dir(&self.directory), "");
     }
 }

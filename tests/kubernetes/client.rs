@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 use super::cluster::{TestNamespace, wait_until};
-use crate::common::run_program;
+use crate::common::run_command;
 
 /// `zk lock` ends the writer if it loses the lock. The writer has a session of its own, which owns
 /// an ephemeral znode.
@@ -81,7 +81,7 @@ impl<'a> WritingClient<'a> {
         let object =
             json!({ "apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec });
         let mut create = namespace.command("kubectl", "create --filename -");
-        run_program(&mut create, &object.to_string());
+        run_command(&mut create, &object.to_string());
         namespace.kubectl(&format!(
             "wait pod/{pod} --for condition=Ready --timeout 5m"
         ));

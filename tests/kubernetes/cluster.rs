@@ -3,7 +3,7 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::common::run_program;
+use crate::common::run_command;
 
 pub(super) const PARENT_CHART: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/kubernetes/parent-chart");
@@ -49,19 +49,19 @@ impl TestNamespace {
     }
 
     /// Blanks separate the arguments in `line`.
-    pub(super) fn command(&self, program: &str, line: &str) -> Command {
-        let mut command = Command::new(program);
+    pub(super) fn command(&self, binary: &str, line: &str) -> Command {
+        let mut command = Command::new(binary);
         command.args(["--namespace", &self.name]);
         command.args(line.split_whitespace());
         command
     }
 
     pub(super) fn kubectl(&self, line: &str) -> String {
-        run_program(&mut self.command("kubectl", line), "").0
+        run_command(&mut self.command("kubectl", line), "").0
     }
 
     pub(super) fn helm(&self, line: &str) -> String {
-        run_program(&mut self.command("helm", line), "").0
+        run_command(&mut self.command("helm", line), "").0
     }
 
     /// The values fit a small cluster, which may have fewer nodes than voters.
@@ -77,14 +77,14 @@ impl TestNamespace {
     pub(super) fn install(&self, values: &str) {
         let mut install = self.command("helm", "install zookeeper");
         install.args([&chart_path(), "--set", values, "--set-string"]);
-        run_program(install.arg(self.format_small_values("")), "");
+        run_command(install.arg(self.format_small_values("")), "");
     }
 
     /// Applies a chart without Helm's access to the cluster, as Argo CD does.
     pub(super) fn apply_template(&self, chart: &str, options: &str) {
         let mut template = self.command("helm", &format!("template shop --skip-tests {options}"));
-        let objects = run_program(template.arg(chart), "").0;
-        run_program(&mut self.command("kubectl", "apply --filename -"), &objects);
+        let objects = run_command(template.arg(chart), "").0;
+        run_command(&mut self.command("kubectl", "apply --filename -"), &objects);
     }
 
     pub(super) fn apply_parent_chart(&self, replicas: u8) {
@@ -112,7 +112,7 @@ impl TestNamespace {
     }
 
     pub(super) fn upgrade(&self, values: &str, members: &[u8]) {
-        run_program(&mut self.upgrade_command(values), "");
+        run_command(&mut self.upgrade_command(values), "");
         self.wait_for_members(members);
     }
 
@@ -151,7 +151,7 @@ impl TestNamespace {
         let leader = pods.find(|pod| {
             let mut query = self.command("kubectl", &format!("exec {pod} -- bash -c"));
             query.arg("echo srvr | nc 127.0.0.1 2181");
-            run_program(&mut query, "").0.contains("Mode: leader")
+            run_command(&mut query, "").0.contains("Mode: leader")
         });
         leader.unwrap()
     }

@@ -15,7 +15,7 @@ use std::process::Command;
 
 use jiff::SignedDuration;
 
-use crate::common::run_program;
+use crate::common::run_command;
 use client::{ClientKind, WritingClient, assert_has_writes};
 use cluster::{TestNamespace, wait_until};
 
@@ -148,7 +148,7 @@ fn create_secrets(namespace: &TestNamespace) {
         &namespace.name,
         namespace.ensemble,
     ]);
-    run_program(script.current_dir(&directory), "");
+    run_command(script.current_dir(&directory), "");
 }
 
 fn check_action(client: &WritingClient<'_>, name: &str, action: impl FnOnce()) {
@@ -165,7 +165,7 @@ fn assert_report_has_no_members(namespace: &TestNamespace) {
     for id in [2, 4, 101] {
         let mut attacker = namespace.command("kubectl", "exec zookeeper-0 -- bash -c");
         attacker.arg(format!("echo {id} | nc -w 10 127.0.0.1 2889"));
-        let report = run_program(&mut attacker, "").0;
+        let report = run_command(&mut attacker, "").0;
         assert_eq!(report.trim_end(), "id 1\nunresolved\nserving");
     }
 }
@@ -207,6 +207,6 @@ fn restore_into_empty_volumes(namespace: &TestNamespace, values: &str) {
     namespace.kubectl("wait pod/zookeeper-0 --for jsonpath={.status.phase}=Running --timeout 5m");
     let copy = "kubectl -n $0 exec deployment/zookeeper-backups -- sh -c 'cat *.zk' \
                 | kubectl -n $0 exec -i zookeeper-0 -- zk pod restore";
-    run_program(Command::new("bash").args(["-c", copy, &namespace.name]), "");
+    run_command(Command::new("bash").args(["-c", copy, &namespace.name]), "");
     namespace.wait_for_members(THREE);
 }

@@ -21,7 +21,7 @@ impl Kdc {
     /// Starts a KDC without principals.
     ///
     /// # Panics
-    /// If MIT's programs are missing.
+    /// If MIT's binaries are missing.
     #[must_use]
     pub fn start() -> Self {
         let (directory, address) = (TempDir::new().expect("a directory"), reserve_address());
@@ -80,8 +80,8 @@ impl Kdc {
 
     /// A command that uses this KDC and its ticket cache.
     #[must_use]
-    pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
-        let mut command = Command::new(program);
+    pub fn command(&self, binary: impl AsRef<std::ffi::OsStr>) -> Command {
+        let mut command = Command::new(binary);
         command.env("KRB5_CONFIG", self.path("krb5.conf"));
         command.env("KRB5_KDC_PROFILE", self.path("kdc.conf"));
         command.env("KRB5CCNAME", self.path("tickets"));
@@ -89,13 +89,13 @@ impl Kdc {
         command
     }
 
-    /// Runs a program of Kerberos, such as `kinit`.
+    /// Runs a binary of Kerberos, such as `kinit`.
     ///
     /// # Panics
     /// If it fails.
     pub fn run(&self, words: &[&str]) {
-        let (program, arguments) = words.split_first().expect("a program");
-        let mut command = self.command(program);
+        let (binary, arguments) = words.split_first().expect("a binary");
+        let mut command = self.command(binary);
         let output = command.args(arguments).stderr(Stdio::piped()).output();
         let output = output.expect("it is installed");
         assert!(output.status.success(), "{words:?}: {output:?}");

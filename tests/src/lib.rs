@@ -1,7 +1,7 @@
 //! Shared code of the tests that cross crates. It starts real servers, ours and Apache's, and
 //! programs that use them.
 //!
-//! `cargo xtask test` builds our programs and checks that the others are installed.
+//! `cargo xtask test` builds our binaries and checks that the others are installed.
 #![expect(
     clippy::disallowed_methods,
     reason = "starts processes and writes their files"

@@ -42,10 +42,10 @@ pub struct ServerSettings {
     /// Settings that Apache's server accepts only as `-D`. Our server reads them from
     /// `SERVER_JVMFLAGS`.
     pub properties: Vec<(String, String)>,
-    /// A program with arguments that becomes the server, as `prlimit` does. None if empty.
+    /// A binary with arguments that becomes the server, as `prlimit` does. None if empty.
     pub launcher: Vec<String>,
     /// Another build of our server than the one from the current source.
-    pub program: Option<PathBuf>,
+    pub binary: Option<PathBuf>,
     /// The options of the Java virtual machine that runs Apache's server.
     pub java_options: Vec<String>,
     /// Whether a start uses the `zoo.cfg` that exists, instead of `lines`.
@@ -69,7 +69,7 @@ impl ServerSettings {
             ],
             properties: vec![(line("zookeeper.preAllocSize"), line("64"))],
             launcher: Vec::new(),
-            program: None,
+            binary: None,
             java_options: QUICK_START_OPTIONS.map(line).into(),
             keeps_config_file: false,
         }
@@ -400,8 +400,8 @@ fn server_command(kind: ServerKind, settings: &ServerSettings, config: &Path) ->
 }
 
 fn zk_server_command(settings: &ServerSettings, config: &Path) -> Command {
-    let program = settings.program.clone();
-    let mut command = Command::new(program.unwrap_or_else(|| binary_path("zk-server")));
+    let binary = settings.binary.clone();
+    let mut command = Command::new(binary.unwrap_or_else(|| binary_path("zk-server")));
     command.arg("start-foreground").arg(config);
     command
 }

@@ -1,7 +1,7 @@
 //! The binary `zk-server`.
 #![expect(
     clippy::disallowed_methods,
-    reason = "a program reads its environment and ends its process"
+    reason = "a binary reads its environment and ends its process"
 )]
 
 use std::fmt::Display;

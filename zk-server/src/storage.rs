@@ -64,7 +64,7 @@ const RECLAIM_INTERVAL: Duration = Duration::from_millis(5);
 const SPACE_JOBS_MAX: usize = 8;
 /// Before a write, the log thread checks the finished files if its last check is this old.
 const FILE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which idle threads look for changes that other programs made in the directories.
+/// Interval at which idle threads look for changes that other processes made in the directories.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Least time between two searches for files to delete. Each search lists the directories.
 const TIDY_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -800,7 +800,7 @@ fn report_disk_space(volumes: &[VolumeReport], stats: &ServerStats) {
         Some(volume) if !was_low => warn!(
             dir = %volume.dir.display(), available_bytes = volume.available_bytes,
             "disk space is low, and a full disk stops the server: enlarge the disk, or remove \
-             files of other programs or the copies in `zk files quarantine list`"
+             files of other processes or the copies in `zk files quarantine list`"
         ),
         None if was_low => info!("disk space is sufficient again"),
         Some(_) | None => {}

@@ -22,10 +22,10 @@ use crate::common::{
 
 /// The binary, without settings from the environment.
 fn server_command() -> Command {
-    let mut program = Command::new(env!("CARGO_BIN_EXE_zk-server"));
-    program.env_remove("RUST_LOG").env_remove("JVMFLAGS");
-    program.env_remove("ZK_LOG_FORMAT");
-    program
+    let mut command = Command::new(env!("CARGO_BIN_EXE_zk-server"));
+    command.env_remove("RUST_LOG").env_remove("JVMFLAGS");
+    command.env_remove("ZK_LOG_FORMAT");
+    command
 }
 
 /// Runs the binary until it ends.
@@ -86,13 +86,13 @@ pub(crate) fn start_foreground(dir: &Path, lines: &str) -> (Child, SocketAddr, P
 }
 
 fn start_foreground_with(
-    mut program: Command,
+    mut command: Command,
     dir: &Path,
     lines: &str,
 ) -> (Child, SocketAddr, PathBuf) {
     let config = write_config(dir, &dir.join("data"), lines);
     let log = dir.join("log");
-    let child = program
+    let child = command
         .args(["start-foreground", &config])
         .stderr(std::fs::File::create(&log).unwrap())
         .spawn()
@@ -140,9 +140,9 @@ fn read_line_with(log: &mut impl BufRead, part: &str) -> String {
 async fn a_server_uses_the_configured_number_of_threads() {
     for threads in ["1", "4"] {
         let dir = tempdir().unwrap();
-        let mut program = server_command();
-        program.env("ZK_THREADS", threads);
-        let (child, address, log) = start_foreground_with(program, dir.path(), "");
+        let mut command = server_command();
+        command.env("ZK_THREADS", threads);
+        let (child, address, log) = start_foreground_with(command, dir.path(), "");
         wait_for_log_line(&log, &format!("started the runtime threads={threads}\n"));
         let mut client = open_session(address).await;
         client.call_ok(create_request("/a", b"")).await.unwrap();
@@ -371,12 +371,12 @@ async fn a_server_stops_with_a_reason_if_its_data_is_deleted_or_moved() {
 #[tokio::test]
 async fn a_server_keeps_serving_if_it_may_no_longer_read_its_directory() {
     let dir = tempdir().unwrap();
-    let mut program = server_command();
+    let mut command = server_command();
     if rustix::process::geteuid().is_root() {
-        program = Command::new("setpriv");
-        program.args(["--bounding-set=-all", env!("CARGO_BIN_EXE_zk-server")]);
+        command = Command::new("setpriv");
+        command.args(["--bounding-set=-all", env!("CARGO_BIN_EXE_zk-server")]);
     }
-    let (mut child, address, log) = start_foreground_with(program, dir.path(), "");
+    let (mut child, address, log) = start_foreground_with(command, dir.path(), "");
     let mut client = open_session(address).await;
     for (mode, path) in [(0, "/a"), (0o700, "/b")] {
         let permissions = std::fs::Permissions::from_mode(mode);
@@ -652,9 +652,9 @@ async fn secrets_and_forged_lines_appear_in_no_output() {
          audit.enable=true\n4lw.commands.whitelist=*\nadmin.enableServer=false",
         jaas.display()
     );
-    let mut program = server_command();
-    program.env("RUST_LOG", "trace");
-    let (child, address, log) = start_foreground_with(program, dir.path(), &lines);
+    let mut command = server_command();
+    command.env("RUST_LOG", "trace");
+    let (child, address, log) = start_foreground_with(command, dir.path(), &lines);
     let client = || zk_client::Client::builder().servers(address.to_string());
     let login = |user: &str, password| client().sasl(ClientLogin::digest_md5(user, password));
     let forged = "x\nforged\r\x1b[2K\u{2028}";
@@ -854,9 +854,9 @@ fn log_format_json_writes_json_lines() {
     let no_directory = dir.path().join("zoo.cfg/data");
     let config = write_config(dir.path(), &no_directory, "unknownKey=1");
     let with_option = run_to_exit(&["start-foreground", &config, "--log-format", "json"]);
-    let mut program = server_command();
-    program.args(["start-foreground", &config]);
-    let with_variable = program.env("ZK_LOG_FORMAT", "json").output().unwrap();
+    let mut command = server_command();
+    command.args(["start-foreground", &config]);
+    let with_variable = command.env("ZK_LOG_FORMAT", "json").output().unwrap();
     for output in [with_option, with_variable] {
         assert_eq!(output.status.code(), Some(3));
         let lines = to_text(&output.stderr);

@@ -1,4 +1,4 @@
-//! Tests of the server through its public interface. They are one program, so it is linked only
+//! Tests of the server through its public interface. They are one binary, so it is linked only
 //! once.
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests")]
 

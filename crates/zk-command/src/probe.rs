@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct ProbeResult {
     /// One result for each server, such as `localhost:2181: Connection refused`.
     pub(crate) text: String,
-    /// Whether every attempt failed immediately, because no program listens there, the name is
+    /// Whether every attempt failed immediately, because no process listens there, the name is
     /// unknown, or TLS fails.
     pub(crate) is_every_server_down: bool,
     has_tls_failure: bool,

@@ -1,4 +1,4 @@
-//! The files of the page. They are part of the program.
+//! The files of the page. They are part of the binary.
 
 use axum::Router;
 use axum::http::header::{

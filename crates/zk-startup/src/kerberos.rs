@@ -1,4 +1,4 @@
-//! Passes `java.security.krb5.conf` to the Kerberos library, for both programs.
+//! Passes `java.security.krb5.conf` to the Kerberos library, for both binaries.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
@@ -11,7 +11,7 @@ use std::process::Command;
 #[must_use]
 pub fn restart_with_krb5_conf(path: &Path) -> io::Error {
     let mut again = match std::env::current_exe() {
-        Ok(program) => Command::new(program),
+        Ok(binary) => Command::new(binary),
         Err(error) => return error,
     };
     again

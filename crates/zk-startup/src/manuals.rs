@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use clap_complete::Shell;
 
-/// Writes the manual pages and completions of a program below `share`, in the directories in which
+/// Writes the manual pages and completions of a binary below `share`, in the directories in which
 /// `man`, Bash, Zsh and fish look for them below `/usr/share`.
 ///
 /// # Errors

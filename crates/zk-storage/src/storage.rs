@@ -162,7 +162,7 @@ impl Storage {
         repair::recover_or_quarantine(&self.dirs, into)
     }
 
-    /// Checks that no other program has deleted or cut a file of the history.
+    /// Checks that no other process has deleted or cut a file of the history.
     pub(crate) fn check_recovery_files(&self) -> Result<(), LogError> {
         self.dirs.recovery_files.check(&*self.dirs.fs)
     }

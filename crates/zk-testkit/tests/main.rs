@@ -1,4 +1,4 @@
-//! Tests of the public interface. They are one program, so shared code is compiled only once.
+//! Tests of the public interface. They are one binary, so shared code is compiled only once.
 
 mod attribute;
 mod client;

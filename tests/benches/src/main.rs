@@ -1,8 +1,8 @@
-//! The benchmarks. `cargo xtask bench` builds and starts this program.
+//! The benchmarks. `cargo xtask bench` builds and starts this binary.
 //!
 //! Without a subcommand, one run measures [`recipes`], [`servers`] and [`failover`], and writes the
 //! [`report`]. Its template, `report.md.in`, describes each measurement.
-#![expect(clippy::print_stdout, reason = "a program that prints tables")]
+#![expect(clippy::print_stdout, reason = "a binary that prints tables")]
 #![expect(clippy::disallowed_methods, reason = "starts processes, measures time")]
 
 mod chart;
@@ -157,7 +157,7 @@ fn scratch_directory() -> PathBuf {
     repository_root().join("target/benchmarks")
 }
 
-/// Runs a program that must succeed, and returns its standard output.
+/// Runs a binary that must succeed, and returns its standard output.
 fn read_output(command: &mut std::process::Command) -> Result<String> {
     let output = command.output();
     let output = output.map_err(|error| anyhow::anyhow!("cannot run {command:?}: {error}"))?;

@@ -59,7 +59,7 @@ pub struct EnsembleSettings {
     is_standalone: bool,
     parent_directory: PathBuf,
     benchmark_java_options: Option<Vec<String>>,
-    program: Option<PathBuf>,
+    binary: Option<PathBuf>,
     launcher: Vec<String>,
 }
 
@@ -89,7 +89,7 @@ impl EnsembleSettings {
             is_standalone: false,
             parent_directory: std::env::temp_dir(),
             benchmark_java_options: None,
-            program: None,
+            binary: None,
             launcher: Vec::new(),
         };
         settings
@@ -133,8 +133,8 @@ impl EnsembleSettings {
 
     /// Runs this build of our server, through a [launcher](ServerSettings::launcher).
     #[must_use]
-    pub fn with_binary(mut self, program: &Path, launcher: Vec<String>) -> Self {
-        (self.program, self.launcher) = (Some(program.to_owned()), launcher);
+    pub fn with_binary(mut self, binary: &Path, launcher: Vec<String>) -> Self {
+        (self.binary, self.launcher) = (Some(binary.to_owned()), launcher);
         self
     }
 
@@ -260,7 +260,7 @@ impl Ensemble {
             }
             server.launcher = names.as_ref().map(HostsFile::launcher).unwrap_or_default();
             server.launcher.extend(settings.launcher.clone());
-            server.program.clone_from(&settings.program);
+            server.binary.clone_from(&settings.binary);
             let member = MemberProcess {
                 kind,
                 role,

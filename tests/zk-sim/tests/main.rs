@@ -1,4 +1,4 @@
-//! All integration tests. They are one program, so the dependencies are linked only once.
+//! All integration tests. They are one binary, so the dependencies are linked only once.
 
 mod elections;
 mod failovers;

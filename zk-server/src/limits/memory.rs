@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use crate::metrics::container_and_machine_bytes;
 
-/// The highest default limit outside a container, where other programs share the machine.
+/// The highest default limit outside a container, where other processes share the machine.
 const SHARED_MACHINE_BYTES_MAX: u64 = 512 << 20;
 
 /// The bytes that the server uses for its clients, and their limit.

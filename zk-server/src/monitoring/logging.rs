@@ -73,7 +73,7 @@ impl LogWriter {
         let log = Self(Arc::clone(&queue));
         let thread = thread::Builder::new().name("log".to_owned());
         let thread = thread.spawn(move || queue.write_lines(output));
-        thread.expect("a program that has just started can create a thread");
+        thread.expect("a process that has just started can create a thread");
         log
     }
 

@@ -223,7 +223,7 @@ async fn print_watch_events(
     Ok(())
 }
 
-/// Prints the version of this program. It needs no session.
+/// Prints the version of this binary. It needs no session.
 pub(crate) fn print_version(out: Printer) -> Result {
     let version = env!("CARGO_PKG_VERSION");
     Ok(out.print(&TextOrJson {

@@ -1,4 +1,4 @@
-//! Tests of the program with a server in the test process.
+//! Tests of the binary with a server in the test process.
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 mod backup;
@@ -134,7 +134,7 @@ async fn run_zk_with_input(server: &TestServer, args: &[&str], input: &str) -> Z
     let (child, mut stdin) = spawn_zk_with_stdin(server, args);
     let input = input.to_owned();
     let writing = tokio::spawn(async move {
-        // If the program ends early, it does not read all of its input.
+        // If the binary ends early, it does not read all of its input.
         let _ = stdin.write_all(input.as_bytes()).await;
     });
     let run = wait_for_output(child).await;
@@ -153,9 +153,9 @@ async fn the_commands_in_the_readme_work() {
     let script = format!("set -e\nzk create{script}\nkill $!");
 
     let server = TestServer::start().await.unwrap();
-    let program = std::path::Path::new(env!("CARGO_BIN_EXE_zk"));
+    let binary = std::path::Path::new(env!("CARGO_BIN_EXE_zk"));
     let path = std::env::var("PATH").unwrap();
-    let path = format!("{}:{path}", program.parent().unwrap().display());
+    let path = format!("{}:{path}", binary.parent().unwrap().display());
     let mut shell = Command::new("sh");
     shell.args(["-c", &script]).env("PATH", path);
     shell.env("ZK_SERVER", server.connect_string());

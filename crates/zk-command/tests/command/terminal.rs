@@ -16,7 +16,7 @@ use zk_testkit::TestServer;
 
 use super::{HANG_TIMEOUT, with_hang_timeout, zk_command};
 
-/// The program on a terminal, and the user's side of this terminal.
+/// The binary on a terminal, and the user's side of this terminal.
 struct Terminal {
     keys: File,
     screen_output: mpsc::UnboundedReceiver<Vec<u8>>,
@@ -36,7 +36,7 @@ impl Terminal {
             .open(name.to_str().unwrap())
             .unwrap();
         let end = || Stdio::from(slave.try_clone().unwrap());
-        // The program controls the terminal, so that it receives ^C.
+        // The binary controls the terminal, so that it receives ^C.
         let plain = zk_command(server, args);
         let mut command = Command::new("setsid");
         let plain = plain.as_std();
@@ -55,7 +55,7 @@ impl Terminal {
         let (sender, screen_output) = mpsc::unbounded_channel();
         std::thread::spawn(move || {
             let mut bytes = [0; 1024];
-            // Reading fails after the program has ended.
+            // Reading fails after the binary has ended.
             while let Ok(count @ 1..) = screen.read(&mut bytes) {
                 let some = bytes.get(..count).unwrap().to_vec();
                 if sender.send(some).is_err() {

@@ -60,7 +60,7 @@ impl AdminConfig {
         }
     }
 
-    /// Whether only programs on this machine can connect.
+    /// Whether only processes on this machine can connect.
     #[must_use]
     pub fn is_private(&self) -> bool {
         match &self.address {

@@ -31,7 +31,7 @@ pub struct SaslConfig {
     pub requires_peer_login: bool,
     /// The login of this server at the others.
     pub own_login: Option<ClientLogin>,
-    /// The file that the environment variable `KRB5_CONFIG` must name. The program sets it.
+    /// The file that the environment variable `KRB5_CONFIG` must name. The binary sets it.
     pub krb5_conf: Option<PathBuf>,
 }
 

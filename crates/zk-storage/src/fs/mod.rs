@@ -53,7 +53,7 @@ pub struct FileId {
 pub struct DiskSpace {
     /// Directories on one volume have the same number.
     pub device: u64,
-    /// The space that the files of all programs take.
+    /// The space that the files of all processes take.
     pub used_bytes: u64,
     /// The space that this process can still use. `u64::MAX` if the volume reports no size.
     pub free_bytes: u64,

@@ -182,7 +182,7 @@ impl LogWriter {
         Ok(self.mark.milestones.committed_zxid)
     }
 
-    /// Checks that no other program has deleted or cut a file that a restart would read. A flush
+    /// Checks that no other process has deleted or cut a file that a restart would read. A flush
     /// checks only the current log.
     ///
     /// If an operator has moved or deleted a whole directory, only the next flush fails.

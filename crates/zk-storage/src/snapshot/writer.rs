@@ -192,7 +192,7 @@ impl SnapshotStore {
     /// Removes unprotected quarantined copies, and snapshots and logs before the
     /// [retained ones](crate::StorageConfig::retained_snapshots), until they take at most a quarter
     /// of the space that would be free without them. Returns a report for each volume. Call this
-    /// after each snapshot, and regularly, because other programs use the disks too.
+    /// after each snapshot, and regularly, because other processes use the disks too.
     ///
     /// # Errors
     /// [`IoError`]. Every remaining snapshot still has its logs.

@@ -219,7 +219,7 @@ pub(super) fn check_syncs(examination: &EnsembleExamination, outcome: &mut Check
         if ms > SYNC_MS_MAX {
             let found = format!("its syncs are slow: {ms:.0} ms on average");
             let advice = "Each write waits for the disks of a majority. Move dataLogDir to a \
-                          faster disk, or to one that no other program uses.";
+                          faster disk, or to one that no other process uses.";
             outcome.add_at(server, Warning, &found, advice);
         }
     }
