@@ -530,7 +530,7 @@ impl LogThread {
                 let final_id = history.final_id();
                 let outcome = self.worker.perform_job(job)?;
                 if let Some(id) = final_id {
-                    info!(%id, "stored the id of the history");
+                    info!(%id, "stored the cluster id");
                 }
                 outcome
             }

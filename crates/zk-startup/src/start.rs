@@ -41,7 +41,7 @@ pub struct StartEntropy {
     pub core_seed: u64,
     /// See [`CoreConfig::session_id_key`].
     pub session_id_key: [u8; 16],
-    /// The id of the history, if this server begins one.
+    /// The cluster id, if this server begins a new history.
     pub unused_cluster_id: ClusterId,
 }
 

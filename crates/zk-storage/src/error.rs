@@ -458,7 +458,7 @@ impl From<IoError> for TruncateError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EpochError {
-    /// The file with the id of the history is corrupt.
+    /// The file with the cluster id is corrupt.
     #[error("{} is corrupt: remove it, and the history gets another id", path.display())]
     BadClusterId {
         /// The file.

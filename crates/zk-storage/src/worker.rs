@@ -81,7 +81,7 @@ pub enum StorageJob<V, T> {
     AcceptEpoch(u32),
     /// Record that the history of this epoch's leader is on disk (`currentEpoch`).
     SetCurrentEpoch(u32),
-    /// Store the id of the history, or the mark of incomplete data: see [`Epochs::set_history`].
+    /// Store the cluster id, or the mark of incomplete data: see [`Epochs::set_history`].
     StoreHistory(HistoryStatus),
     /// Store the membership.
     StoreMembership {

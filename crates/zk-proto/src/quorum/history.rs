@@ -1,4 +1,4 @@
-//! The id of a history, and a member's report about its copy of that history
+//! The cluster id, and a member's report about its copy of the history
 //! (`docs/adr/0014-cluster-ids.md`). Apache's servers neither send nor read any of this.
 
 use core::fmt;

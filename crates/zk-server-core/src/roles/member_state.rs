@@ -134,7 +134,7 @@ pub(crate) struct MemberState {
     pub(crate) lost_zxid: Option<Zxid>,
     /// The tag that storage installs together with the snapshot that it is receiving.
     pub(crate) snapshot_tag: Option<HistoryTag>,
-    /// The id of the history, and whether this server may lack acknowledged transactions.
+    /// The cluster id, and whether this server may lack acknowledged transactions.
     pub(crate) history: HistoryStatus,
     /// A leader with a quorum knows the activity of this server's clients before this time.
     pub(crate) confirmed_at: Duration,

@@ -34,7 +34,7 @@ pub(super) struct FakeDisk {
     pub(super) accepted_epoch: u32,
     /// The current epoch.
     pub(super) current_epoch: u32,
-    /// The id of the history, and whether the data is incomplete.
+    /// The cluster id, and whether the data is incomplete.
     pub(super) status: HistoryStatus,
     /// The active membership.
     pub(super) config: Option<EnsembleConfig>,
