@@ -15,6 +15,7 @@ use crate::member::MemberVerb;
 use crate::options::GlobalOptions;
 use crate::pod::PodArgs;
 use crate::restore::RestoreArgs;
+use crate::restore::load::LoadArgs;
 use crate::shell::args::ShellVerb;
 use crate::verbs::Verb;
 use crate::with_lock::{LockArgs, RwlockArgs, SemaphoreArgs};
@@ -74,6 +75,8 @@ pub(crate) enum CliCommand {
     Backup(BackupArgs),
     /// Restore a backup, or a point in time from the logs: all data or one subtree
     Restore(RestoreArgs),
+    /// Create znodes from JSON lines as `dump` and `files snapshot --json` print them
+    Load(LoadArgs),
     /// Read, verify or purge the logs, snapshots and quarantined data of a server
     #[command(subcommand)]
     Files(FilesVerb),

@@ -201,7 +201,7 @@ fn is_usage_error(kind: &ErrorKind) -> bool {
 }
 
 /// Whether no server could be reached, or the connection or the session was lost.
-pub(crate) fn is_connection_error(kind: &ErrorKind) -> bool {
+fn is_connection_error(kind: &ErrorKind) -> bool {
     matches!(
         kind,
         ErrorKind::ConnectionLoss

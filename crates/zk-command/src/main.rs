@@ -119,6 +119,7 @@ fn run(cli: Cli) -> Result<u8> {
         }
         Some(CliCommand::Backup(args)) => backup::run(&options, &args).map(|()| 0),
         Some(CliCommand::Restore(args)) => restore::run(&options, &args).map(|()| 0),
+        Some(CliCommand::Load(args)) => restore::load::run(&options, &args).map(|()| 0),
         Some(CliCommand::Verb(verb)) => block_on(run_verb(&options, verb)).map(|()| 0),
         Some(CliCommand::Lock(args)) => run_with_lock(&options, &args, LockKind::Lock),
         Some(CliCommand::Rwlock(args)) => {

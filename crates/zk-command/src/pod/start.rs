@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 use zk_client::{ClientBuilder, ClientConfig};
 use zk_startup::backup::longest_session_timeout;
 use zk_startup::config::DigestAlgorithm;
+use zk_storage::StorageConfig;
 
 use super::decisions::{self, StartFacts, StartStep, VolumeContent, WaitReason};
 use super::names::{PodId, PodIds, list_members};
@@ -23,6 +24,7 @@ use super::{ChartPod, RETRY_INTERVAL, ReasonLog, close_session};
 use crate::error::print_notice;
 use crate::local_server::load_config;
 use crate::member::read_membership;
+use crate::restore::restore_first_member;
 
 /// How long a restore waits for the other pods.
 const RESTORE_WAIT_MAX: Duration = Duration::from_secs(120);
@@ -127,23 +129,11 @@ impl ChartPod {
         let backup = self.files.backup_path();
         io::copy(&mut io::stdin(), &mut fs::File::create(&backup)?)?;
         let session_timeout = longest_session_timeout(&self.files.data_dir, &self.files.log_dir);
-        // The pod has no zoo.cfg before it has members.
-        let mut config = tempfile::NamedTempFile::new_in(&self.files.data_dir)?;
-        writeln!(config, "dataDir={}", self.files.data_dir.display())?;
-        writeln!(config, "dataLogDir={}", self.files.log_dir.display())?;
-        writeln!(config, "clientPort=2181")?;
-        let mut restore = Command::new(env::current_exe()?);
-        restore.env_clear().arg("restore").arg(&backup);
-        restore.args(["--overwrite", "--config"]).arg(config.path());
-        let output = restore.output()?;
-        config.close()?;
-        let errors = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{}", errors.trim());
-        // The last line is advice about a ticket. The other members copy the data, and need none.
-        if let Some((warnings, _advice)) = errors.trim().rsplit_once('\n') {
-            let warnings = warnings.trim_start_matches("zk: ");
-            print_notice(self.options.json, format_args!("{warnings}"));
-        }
+        let storage = StorageConfig {
+            data_log_dir: self.files.log_dir.clone(),
+            ..StorageConfig::new(&self.files.data_dir)
+        };
+        restore_first_member(&self.options, &backup, storage)?;
 
         let timeout_ms = self.files.read_chart_setting("maxSessionTimeout")?;
         let timeout_ms = timeout_ms.and_then(|text| text.parse().ok());

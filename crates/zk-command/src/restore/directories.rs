@@ -18,7 +18,7 @@ use zk_startup::config::ListenAddress;
 use zk_storage::{RealFileSystem, RestoreTarget, StorageConfig};
 
 use super::RestoreArgs;
-use crate::backup::with_spinner;
+use crate::backup::{check_consistency, with_spinner};
 use crate::error::{Result, print_notice};
 use crate::local_server::load_config;
 use crate::options::GlobalOptions;
@@ -65,6 +65,23 @@ pub(super) fn restore(
             "first_zxid": HexId(first_zxid.0),
         }),
     })?)
+}
+
+/// Restores a member from which all others copy the data, so that they need no ticket.
+pub(crate) fn restore_first_member(
+    options: &GlobalOptions,
+    backup_file: &Path,
+    storage: StorageConfig,
+) -> Result {
+    let backup = Backup::read_file(&RealFileSystem, backup_file)?;
+    check_consistency(options, backup.summary(), false)?;
+    check_owner(&storage.data_dir)?;
+    let target = RestoreTarget::open(Arc::new(RealFileSystem), storage)
+        .map_err(|error| anyhow!("{error}"))?;
+    let replaced_zxid = target.newest_zxid().map_err(BackupError::from)?;
+    let ticket = issue_ticket(options, &backup, replaced_zxid.max(backup.zxid()))?;
+    backup.restore_with_ticket(target, ticket)?;
+    Ok(())
 }
 
 /// Also returns the longest session timeout in the data that the restore replaces.

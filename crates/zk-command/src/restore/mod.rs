@@ -19,7 +19,9 @@ use crate::error::{Result, print_notice, usage_error};
 use crate::options::GlobalOptions;
 use crate::parse::{parse_hex, parse_znode_path};
 use crate::runtime::block_on;
+pub(crate) use directories::restore_first_member;
 use subtree::SubtreeArgs;
+pub(crate) use subtree::load;
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("target").required(true)))]

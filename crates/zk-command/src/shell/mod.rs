@@ -202,9 +202,6 @@ impl Shell {
         if matches!(verb, Verb::Version) {
             return verbs::print_version(self.out);
         }
-        if matches!(verb, Verb::Load { file: None, .. }) {
-            return usage_error("load needs a file in the shell");
-        }
         let Some(session) = &mut self.session else {
             return usage_error("Not connected: use connect");
         };

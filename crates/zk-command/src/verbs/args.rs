@@ -2,12 +2,9 @@
 //!
 //! They are those of Apache ZooKeeper's `zkCli.sh` (3.9.5), so that scripts for it keep working.
 
-use std::path::PathBuf;
-
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
 use super::config::ReconfigArgs;
-use super::dump::ExistingNodePolicy;
 use super::node::{CreateArgs, SetArgs};
 use super::quota::QuotaLimitArgs;
 use super::recipes::{ConfigVerb, GroupVerb, QueueVerb, TaskVerb};
@@ -165,14 +162,6 @@ pub(crate) enum Verb {
     Listquota {
         /// The znode
         path: String,
-    },
-    /// Create znodes from JSON lines as `dump` and `snapshot --json` print them
-    Load {
-        /// The action for znodes that exist already
-        #[arg(long, default_value = "fail")]
-        existing: ExistingNodePolicy,
-        /// The file. Without it, zk reads from standard input; the shell always needs a file
-        file: Option<PathBuf>,
     },
     /// Print a znode's children
     Ls {

@@ -106,7 +106,6 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
         }
         Verb::Group(verb) => recipes::run_group_verb(session, out, verb).await,
         Verb::Listquota { path } => quota::list(session, out, &path).await,
-        Verb::Load { existing, file } => dump::load(session, out, existing, file.as_deref()).await,
         Verb::Ls {
             recursive: true,
             watch,

@@ -4,14 +4,10 @@ use std::net::SocketAddr;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use zk_client::Client;
 use zk_proto::{Acl, Id, Perms};
 use zk_testkit::TestServer;
 
-use super::{
-    SHORT_REQUEST_TIMEOUT, expect_output, run_zk, run_zk_with_args, run_zk_with_input,
-    spawn_zk_with_stdin, wait_for_output, with_hang_timeout,
-};
+use super::{expect_output, run_zk, run_zk_with_args, run_zk_with_input, with_hang_timeout};
 
 #[tokio::test]
 async fn a_loaded_dump_produces_the_same_dump() {
@@ -41,8 +37,9 @@ async fn a_loaded_dump_produces_the_same_dump() {
 
     let to = TestServer::start().await.unwrap();
     let loaded = run_zk_with_input(&to, &["load"], &dumped.out).await;
-    let counts = "703 created, 1 overwritten, 0 kept, 1 ephemeral znodes skipped\n";
-    assert_eq!(loaded.text(), counts);
+    loaded.assert_exit(0, "");
+    let end = "  skip /gone: it is ephemeral\n703 created, 1 overwritten\n";
+    assert!(loaded.out.ends_with(end), "{}", loaded.out);
     let again = run_zk(&to, "dump").await;
     let kept: Vec<&str> = dumped
         .out
@@ -104,13 +101,10 @@ async fn a_subtree_can_be_loaded_below_a_read_only_znode() {
     }
     let dumped = run_zk(&server, "dump /ro").await;
     run_zk(&server, "deleteall /ro").await.text();
-    let broken = format!("{}{{", dumped.text());
-    for (input, code) in [(&dumped.out, 0), (&broken, 1)] {
-        let loaded = run_zk_with_input(&server, &["load"], input).await;
-        assert_eq!(loaded.code, Some(code), "{}", loaded.err);
-        expect_output(&server, "dump /ro", &dumped.out).await;
-        run_zk(&server, "deleteall /ro").await.text();
-    }
+    run_zk_with_input(&server, &["load"], &dumped.out)
+        .await
+        .text();
+    expect_output(&server, "dump /ro", &dumped.out).await;
 }
 
 #[tokio::test]
@@ -125,7 +119,7 @@ async fn a_failure_to_set_one_acl_leaves_no_other_znode_open() {
     let input = ["/a", "/a/1", "/b", "/b/1"].map(line).concat();
     let args = ["load", "--existing", "overwrite"];
     let loaded = run_zk_with_input(&server, &args, &input).await;
-    loaded.assert_exit(1, "line 1: ");
+    loaded.assert_exit(1, "the restore is incomplete");
     expect_output(&server, "getAcl /b", "'world,'anyone\n: r\n").await;
 }
 
@@ -135,41 +129,61 @@ async fn existing_znodes_are_rejected_kept_or_overwritten() {
     run_zk(&server, "create /a old").await.text();
     let input = "{\"path\":\"/a\",\"data\":\"new\"}\n\n{\"path\":\"/b\"}\n";
     let refused = run_zk_with_input(&server, &["load"], input).await;
-    refused.assert_exit(1, "line 1: Node already exists: /a; see --existing");
+    refused.assert_exit(1, "nothing was restored: /a already exists; see --existing");
     let kept = run_zk_with_input(&server, &["load", "--existing", "keep"], input).await;
     assert_eq!(kept.code, Some(0), "{}", kept.err);
     expect_output(&server, "get /a", "old\n").await;
     let args = ["--json", "load", "--existing", "overwrite"];
     let overwritten = run_zk_with_input(&server, &args, input).await;
-    assert_eq!(overwritten.json()[0]["overwritten"], 2);
+    overwritten.assert_exit(0, "only one version");
     expect_output(&server, "get /a", "new\n").await;
 }
 
 #[tokio::test]
-async fn an_error_contains_the_number_of_an_invalid_line() {
+async fn an_invalid_line_is_named_and_nothing_is_loaded() {
     let server = TestServer::start().await.unwrap();
     for input in [
         "{\"path\":\"/a\"}\n{\"path\":",
         "{\"path\":\"/a\"}\n{\"path\":\"/b\",\"data_base64\":\"?\"}",
         "{\"path\":\"/a\"}\n{\"path\":\"/b\",\"kind\":\"ttl\"}",
-        "{\"path\":\"/a\"}\n{\"path\":\"/b/c\"}",
+        "{\"path\":\"/a\"}\n{\"path\":\"/a/b/c\"}",
+        "{\"path\":\"/a\"}\n{\"path\":\"/a\"}",
+        "{\"path\":\"/a\"}\n{\"path\":\"/\"}",
+        "{\"path\":\"/a\"}\n{\"path\":\"b/\"}",
+        "{\"path\":\"/a\"}\n{\"path\":\"/b\",\"acl\":[]}",
+        "{\"path\":\"/a\",\"kind\":\"ephemeral\"}\n{\"path\":\"/a/b\"}",
     ] {
         let args = ["load", "--existing", "keep"];
         let run = run_zk_with_input(&server, &args, input).await;
         assert_eq!(run.code, Some(1), "{input}");
         assert!(run.err.contains("line 2: "), "{input}: {}", run.err);
     }
+    expect_output(&server, "ls /", "[zookeeper]\n").await;
 }
 
 #[tokio::test]
-async fn an_error_names_only_the_line_that_failed() {
+async fn a_load_neither_creates_nor_changes_the_ancestors_of_its_subtrees() {
     let server = TestServer::start().await.unwrap();
-    let many = (0..600).map(|number| format!("{{\"path\":\"/{number}\"}}\n"));
-    let input = format!("{{\"path\":\"/no/way\"}}\n{}", many.collect::<String>());
-    let run = run_zk_with_input(&server, &["load"], &input).await;
-    assert_eq!(run.code, Some(1));
-    assert_eq!(run.err.matches("line ").count(), 1, "{}", run.err);
-    assert!(run.err.contains("standard input, line 1: "), "{}", run.err);
+    let args = ["load", "--existing", "overwrite"];
+    let input = r#"{"path":"/parent/top"}"#;
+    let refused = run_zk_with_input(&server, &args, input).await;
+    refused.assert_exit(1, "/parent/top");
+
+    run_zk(&server, "create /parent old").await.text();
+    run_zk_with_input(&server, &args, input).await.text();
+    expect_output(&server, "ls /parent", "[top]\n").await;
+    expect_output(&server, "get /parent", "old\n").await;
+}
+
+#[tokio::test]
+async fn a_load_does_not_open_a_protected_chroot() {
+    let server = TestServer::start().await.unwrap();
+    run_zk_with_args(&server, &["create", "/app", "", "ip:127.0.0.1:cdrwa"])
+        .await
+        .text();
+    let chroot = format!("--server={}/app", server.address());
+    let refused = run_zk_with_input(&server, &[&chroot, "load"], r#"{"path":"/"}"#).await;
+    refused.assert_exit(1, "nothing was restored");
 }
 
 /// Together, these znodes exceed the client's limit for unanswered requests.
@@ -184,40 +198,7 @@ async fn large_znodes_are_loaded_with_their_children() {
     };
     let input = (0..20).map(line).collect::<String>();
     let loaded = run_zk_with_input(&server, &["load"], &input).await;
-    let counts = "40 created, 0 overwritten, 0 kept, 0 ephemeral znodes skipped\n";
-    assert_eq!(loaded.text(), counts);
-}
-
-#[tokio::test]
-async fn znodes_are_created_while_the_input_pauses() {
-    let server = TestServer::start().await.unwrap();
-    let client = server.client().await.unwrap();
-    let (load, mut lines) = spawn_zk_with_stdin(&server, &["load"]);
-    let first = b"{\"path\":\"/0\"}\n{\"path\":\"/1\"}\n";
-    lines.write_all(first).await.unwrap();
-    wait_for_znode(&client, "/0").await;
-    drop(lines);
-    assert!(wait_for_output(load).await.text().starts_with("2 created"));
-}
-
-#[tokio::test]
-async fn a_load_that_loses_its_server_has_the_exit_code_for_connections() {
-    let mut server = TestServer::start().await.unwrap();
-    let client = server.client().await.unwrap();
-    let args = [SHORT_REQUEST_TIMEOUT, "load"];
-    let (load, mut lines) = spawn_zk_with_stdin(&server, &args);
-    let line = |number| format!("{{\"path\":\"/{number}\"}}\n");
-    // After two lines, `zk load` waits for more input. If it waited for a reply instead, it
-    // could end as soon as the server stops, and the second write would find a closed pipe.
-    let two = (0..2).map(line).collect::<String>();
-    lines.write_all(two.as_bytes()).await.unwrap();
-    wait_for_znode(&client, "/0").await;
-    server.stop().await.unwrap();
-    let many = (2..300).map(line).collect::<String>();
-    lines.write_all(many.as_bytes()).await.unwrap();
-    drop(lines);
-    let run = wait_for_output(load).await;
-    assert_eq!(run.code, Some(3), "{}", run.err);
+    assert!(loaded.text().ends_with("\n40 created, 0 overwritten\n"));
 }
 
 #[tokio::test]
@@ -229,13 +210,4 @@ async fn dump_fails_if_the_server_hides_a_part_of_an_acl() {
     run.assert_exit(1, "--auth");
     let run = run_zk(&server, "--auth digest:bob:secret dump /a").await;
     assert_eq!(run.code, Some(0));
-}
-
-async fn wait_for_znode(client: &Client, path: &str) {
-    let created = async {
-        while client.exists(path).await.unwrap().is_none() {
-            tokio::task::yield_now().await;
-        }
-    };
-    with_hang_timeout(created).await;
 }

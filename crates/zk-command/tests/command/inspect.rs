@@ -79,9 +79,8 @@ async fn a_snapshot_is_printed_as_lines_that_can_be_loaded() {
         .filter(|line| line["kind"] == "ephemeral")
         .count();
     let znodes = count_with_field(&lines, "path");
-    assert_eq!(loaded[0]["ephemeral_left_out"], ephemeral);
     assert_eq!(
-        loaded[0]["created"],
+        loaded[1]["created"],
         znodes - ephemeral - BUILT_IN_NODE_COUNT
     );
 }

@@ -78,12 +78,7 @@ async fn a_closed_session_can_be_opened_again() {
 #[tokio::test]
 async fn the_shell_returns_the_exit_code_of_the_last_line() {
     let server = TestServer::start().await.unwrap();
-    for (lines, code) in [
-        ("get /no\n", 1),
-        ("nonsense\n", 2),
-        ("load\n", 2),
-        ("get /no\nls /\n", 0),
-    ] {
+    for (lines, code) in [("get /no\n", 1), ("nonsense\n", 2), ("get /no\nls /\n", 0)] {
         let run = run_zk_with_input(&server, &[], lines).await;
         assert_eq!(run.code, Some(code), "{lines}: {}", run.err);
     }

@@ -22,7 +22,7 @@
 //! # What it needs
 //!
 //! - A Docker engine at `DOCKER_HOST`, or at the local socket. It pulls missing images.
-//! - For an ensemble: Linux, where processes on the host can connect to the addresses of containers.
+//! - For an ensemble: Linux, where the host can connect to the addresses of containers.
 //! - For [`Container::drop_packets_to`], an image with the tool `arp`, such as `busybox`: see
 //!   [`Builder::network_tools_image`].
 //!

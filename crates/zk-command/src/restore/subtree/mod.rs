@@ -1,4 +1,4 @@
-//! Creates a subtree of a backup in a running ensemble, with ordinary requests.
+//! Creates subtrees of a backup or a dump in a running ensemble, with ordinary requests.
 //!
 //! ```text
 //! compare the source with the ensemble ─> print the plan ─> refuse conflicts ─> write
@@ -7,12 +7,15 @@
 //! Clients may write all the time. So each write requires the state that the plan has seen, and the
 //! command fails if a client has changed it. It never deletes or renames a znode of the ensemble.
 
+pub(crate) mod load;
 mod plan;
 mod sequence;
 mod writer;
 
+use std::collections::BTreeSet;
+
 use anyhow::anyhow;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use tokio::sync::mpsc;
 use zk_client::Handle;
 use zk_server_core::tree::Tree;
@@ -21,7 +24,6 @@ use crate::error::{CliError, Result, print_notice};
 use crate::options::GlobalOptions;
 use crate::output::Printer;
 use crate::session::CliSession;
-use crate::verbs::dump::ExistingNodePolicy;
 use crate::with_lock::TerminationSignals;
 use plan::RestorePlan;
 
@@ -40,6 +42,17 @@ pub(super) struct SubtreeArgs {
     dry_run: bool,
 }
 
+/// The action for a znode that exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum ExistingNodePolicy {
+    /// Stop with an error
+    Fail,
+    /// Leave the znode unchanged
+    Keep,
+    /// Replace its data and ACL
+    Overwrite,
+}
+
 pub(super) async fn restore(
     options: &GlobalOptions,
     tree: &Tree,
@@ -47,24 +60,29 @@ pub(super) async fn restore(
     args: &SubtreeArgs,
 ) -> Result {
     let session = CliSession::open(options, mpsc::channel(1).0).await?;
-    let top = session.prepend_chroot(top);
-    let restored = plan_and_write(session.root_handle(), tree, &top, args, options.json);
-    let restored = tokio::select! {
-        restored = restored => restored,
-        never = session.report_outages() => match never {},
-    };
+    let tops = BTreeSet::from([session.prepend_chroot(top)]);
+    let restore = plan_and_write(session.root_handle(), tree, &tops, args, options.json);
+    let restored = run_to_completion(&session, restore).await;
     session.close().await;
     restored
+}
+
+/// Reports lost connections meanwhile. A restore is not cancel-safe, so it handles ^C itself.
+async fn run_to_completion(session: &CliSession, restore: impl Future<Output = Result>) -> Result {
+    tokio::select! {
+        restored = restore => restored,
+        never = session.report_outages() => match never {},
+    }
 }
 
 async fn plan_and_write(
     zk: &Handle,
     tree: &Tree,
-    top: &str,
+    tops: &BTreeSet<String>,
     args: &SubtreeArgs,
     json: bool,
 ) -> Result {
-    if tree.get(top).is_none() {
+    if let Some(top) = tops.iter().find(|top| tree.get(top).is_none()) {
         let zxid = tree.last_zxid();
         let error = anyhow!("the source has no znode {top} at zxid {zxid}: use an earlier state");
         return Err(error.into());
@@ -72,8 +90,8 @@ async fn plan_and_write(
     let out = Printer::new(json);
     let mut signals = TerminationSignals::listen()?;
     let compare = async {
-        zk.sync(top).await?;
-        RestorePlan::compare(zk, tree, top, args).await
+        zk.sync("/").await?;
+        RestorePlan::compare(zk, tree, tops, args).await
     };
     let plan = tokio::select! {
         plan = compare => plan?,

@@ -5,6 +5,7 @@
 //! issues the same names to other znodes. So `--existing` never applies to such a pair. The
 //! source's znodes keep their numbers only if no newer znode has one of them or a lower one.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use anyhow::anyhow;
@@ -15,11 +16,11 @@ use zk_proto::EphemeralOwner;
 use zk_proto::path::{join, parent_of};
 use zk_server_core::tree::{NodeRef, Tree};
 
-use super::SubtreeArgs;
 use super::sequence::{counter_of, has_number_in, number_in_source};
+use super::{ExistingNodePolicy, SubtreeArgs};
 use crate::error::Result;
 use crate::output::Printable;
-use crate::verbs::dump::{BUILT_IN_PATHS, ExistingNodePolicy, SYSTEM_PATH};
+use crate::verbs::dump::{BUILT_IN_PATHS, SYSTEM_PATH};
 
 /// The most znodes that are read at the same time.
 const READS_IN_FLIGHT_MAX: usize = 64;
@@ -80,6 +81,7 @@ struct LiveNode {
     is_original: bool,
     has_same_data: bool,
     has_same_acl: bool,
+    has_open_acl: bool,
 }
 
 impl LiveNode {
@@ -99,30 +101,34 @@ struct PendingNode {
 struct Planner<'a> {
     zk: &'a Handle,
     tree: &'a Tree,
-    top: &'a str,
+    tops: &'a BTreeSet<String>,
     args: &'a SubtreeArgs,
     plan: RestorePlan,
 }
 
 impl RestorePlan {
-    /// Plans the restore of `top`, which the source must have.
+    /// Plans the restore of the subtrees at `tops`, which the source must have.
     pub(super) async fn compare(
         zk: &Handle,
         tree: &Tree,
-        top: &str,
+        tops: &BTreeSet<String>,
         args: &SubtreeArgs,
     ) -> Result<Self> {
         let mut planner = Planner {
             zk,
             tree,
-            top,
+            tops,
             args,
             plan: Self::default(),
         };
-        let mut stack = planner.read_children(vec![top.to_owned()], true).await?;
-        planner
-            .plan_numbers(parent_of(top), true, &mut stack)
-            .await?;
+        let paths = tops.iter().rev().cloned().collect();
+        let mut stack = planner.read_children(paths, true).await?;
+        for top in &mut stack {
+            let parent = parent_of(&top.path).to_owned();
+            planner
+                .plan_numbers(&parent, true, std::slice::from_mut(top))
+                .await?;
+        }
         while let Some(node) = stack.pop() {
             planner.plan_node(&node);
             let exists = node.live.is_some();
@@ -219,15 +225,22 @@ impl<'a> Planner<'a> {
             (true, false) => Some("it exists with another ACL"),
             (false, false) => Some("it exists with other data and another ACL"),
         };
+        // The root always exists, so it is no conflict until somebody has written to it.
+        let is_unused_root = path == "/" && live.stat.data_length == 0 && live.has_open_acl;
+        let policy = match self.args.existing {
+            ExistingNodePolicy::Fail if is_unused_root => ExistingNodePolicy::Overwrite,
+            policy => policy,
+        };
         let Some(difference) = difference else {
             self.plan.equal += 1;
-            // If any znode of the subtree exists, its top does.
-            if self.args.existing == ExistingNodePolicy::Fail && path == self.top {
+            // If any znode of the subtree exists, its top does, or a child of the root.
+            let is_top = self.tops.contains(&path) || parent_of(&path) == "/";
+            if policy == ExistingNodePolicy::Fail && is_top {
                 self.plan.note(NoteKind::Conflict, &path, "it exists");
             }
             return;
         };
-        match self.args.existing {
+        match policy {
             ExistingNodePolicy::Fail => self.plan.note(NoteKind::Conflict, &path, difference),
             ExistingNodePolicy::Keep => self.plan.note(NoteKind::Keep, &path, difference),
             ExistingNodePolicy::Overwrite => {
@@ -390,6 +403,7 @@ impl<'a> Planner<'a> {
             is_original: stat.czxid == source.stat().czxid && stat.ctime == source.stat().ctime,
             has_same_data: data == source.data().unwrap_or_default(),
             has_same_acl: acl == source_acl,
+            has_open_acl: acl == [Acl::open()],
         }))
     }
 

@@ -1,0 +1,175 @@
+//! `zk load`: a restore of subtrees whose source is a dump. It checks the whole input first, so an
+//! invalid line changes nothing.
+#![expect(clippy::disallowed_methods, reason = "reads a file")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::iter;
+use std::path::PathBuf;
+
+use anyhow::{anyhow, bail, ensure};
+use clap::Args;
+use tokio::sync::mpsc;
+use zk_proto::path::Path;
+use zk_proto::{Acl, SnapshotNode, SnapshotSession, StatPersisted, Zxid};
+use zk_server_core::tree::{Tree, TreeLoader, TreeOptions};
+
+use super::{ExistingNodePolicy, SubtreeArgs, plan_and_write, run_to_completion};
+use crate::backup::with_spinner;
+use crate::error::Result;
+use crate::options::GlobalOptions;
+use crate::runtime::block_on;
+use crate::session::CliSession;
+use crate::verbs::dump::{BUILT_IN_PATHS, DumpLine, NodeKind, UNKNOWN_SESSION};
+
+#[derive(Debug, Args)]
+pub(crate) struct LoadArgs {
+    /// What to do with znodes that exist. zk must be allowed to read them
+    #[arg(long, default_value = "fail")]
+    existing: ExistingNodePolicy,
+    /// The file. Without it, zk reads from standard input
+    file: Option<PathBuf>,
+}
+
+pub(crate) fn run(options: &GlobalOptions, args: &LoadArgs) -> Result {
+    let (tree, tops) = with_spinner("reading the dump", || read_dump(args))?;
+    let args = SubtreeArgs {
+        existing: args.existing,
+        renumber: false,
+        dry_run: false,
+    };
+    block_on(async {
+        let session = CliSession::open(options, mpsc::channel(1).0).await?;
+        let load = plan_and_write(session.chroot_handle(), &tree, &tops, &args, options.json);
+        let loaded = run_to_completion(&session, load).await;
+        session.close().await;
+        loaded
+    })
+}
+
+/// Returns the znodes of the dump, and the tops of its subtrees.
+fn read_dump(args: &LoadArgs) -> anyhow::Result<(Tree, BTreeSet<String>)> {
+    let Some(path) = &args.file else {
+        return read_lines("standard input", io::stdin().lock());
+    };
+    let name = path.to_string_lossy();
+    let file = File::open(path).map_err(|error| anyhow!("cannot open {name}: {error}"))?;
+    read_lines(&name, BufReader::new(file))
+}
+
+fn read_lines(name: &str, input: impl BufRead) -> anyhow::Result<(Tree, BTreeSet<String>)> {
+    let mut reader = DumpReader::new();
+    for (number, line) in (1..).zip(input.lines()) {
+        line.map_err(Into::into)
+            .and_then(|line| reader.add_line(number, &line))
+            .map_err(|error| anyhow!("{name}, line {number}: {error}"))?;
+    }
+    reader.add_placeholders(Path::ROOT)?;
+    let replay = reader.loader.finish_snapshot(Zxid::ZERO, None)?;
+    Ok((replay.finish().tree, reader.tops))
+}
+
+struct DumpReader {
+    loader: TreeLoader,
+    origins: BTreeMap<String, NodeOrigin>,
+    /// The znodes whose parent is not in the dump.
+    tops: BTreeSet<String>,
+}
+
+enum NodeOrigin {
+    Line(NodeKind),
+    /// An ancestor of a top. A tree needs it, but it is not restored.
+    Placeholder,
+}
+
+impl DumpReader {
+    fn new() -> Self {
+        let mut loader = TreeLoader::new(TreeOptions {
+            extended_types: true,
+            hash_seed: rand::random(),
+        });
+        loader.add_acl(PLACEHOLDER_ACL, &[Acl::open()]);
+        loader.add_session(SnapshotSession {
+            id: UNKNOWN_SESSION,
+            timeout_ms: 0,
+        });
+        Self {
+            loader,
+            origins: BTreeMap::new(),
+            tops: BTreeSet::new(),
+        }
+    }
+
+    fn add_line(&mut self, number: i64, text: &str) -> anyhow::Result<()> {
+        let Some(line) = DumpLine::parse(text)? else {
+            return Ok(());
+        };
+        let path = Path::parse(&line.path)?;
+        if BUILT_IN_PATHS.contains(&path.as_str()) {
+            return Ok(());
+        }
+        ensure!(
+            !self.origins.contains_key(path.as_str()),
+            "{path} comes twice, or after one of its descendants"
+        );
+        match self.parent_kind(path) {
+            None => _ = self.tops.insert(line.path.clone()),
+            Some(NodeKind::Ephemeral) => bail!("the parent of {path} is ephemeral"),
+            Some(_) => {}
+        }
+        if let Some(parent) = path.parent() {
+            self.add_placeholders(parent)?;
+        }
+        self.loader.add_acl(number, &line.parse_acl()?);
+        self.loader.add_node(&SnapshotNode {
+            path: snapshot_path(path),
+            data: Some(&line.data.bytes().map_err(anyhow::Error::msg)?),
+            acl: number,
+            stat: StatPersisted {
+                ephemeral_owner: line.owner()?.to_raw(),
+                ..StatPersisted::default()
+            },
+        })?;
+        self.origins.insert(line.path, NodeOrigin::Line(line.kind));
+        Ok(())
+    }
+
+    /// Adds a znode and its ancestors, as far as the tree lacks them.
+    fn add_placeholders(&mut self, path: Path<'_>) -> anyhow::Result<()> {
+        let missing: Vec<_> = iter::successors(Some(path), |path| path.parent())
+            .take_while(|path| !self.origins.contains_key(path.as_str()))
+            .collect();
+        for path in missing.into_iter().rev() {
+            ensure!(
+                self.parent_kind(path).is_none() || BUILT_IN_PATHS.contains(&path.as_str()),
+                "{path} is missing before this line"
+            );
+            self.loader.add_node(&SnapshotNode {
+                path: snapshot_path(path),
+                data: None,
+                acl: PLACEHOLDER_ACL,
+                stat: StatPersisted::default(),
+            })?;
+            self.origins
+                .insert(path.to_string(), NodeOrigin::Placeholder);
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the parent has no line.
+    fn parent_kind(&self, path: Path<'_>) -> Option<NodeKind> {
+        match self.origins.get(path.parent()?.as_str())? {
+            NodeOrigin::Line(kind) => Some(*kind),
+            NodeOrigin::Placeholder => None,
+        }
+    }
+}
+
+/// In a snapshot, the root has the empty path.
+fn snapshot_path(path: Path<'_>) -> &str {
+    path.as_str().trim_end_matches('/')
+}
+
+/// Every other ACL has the number of its line.
+const PLACEHOLDER_ACL: i64 = 0;
