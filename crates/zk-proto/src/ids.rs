@@ -100,6 +100,13 @@ impl ServerId {
     /// An observer without an id of its own sends this on the election port. The receiver gives
     /// each such connection a negative id (`QuorumPeer.OBSERVER_ID`).
     pub const ANONYMOUS_OBSERVER: Self = Self(i64::MAX);
+
+    /// Whether several observers may use this id: [`Self::ANONYMOUS_OBSERVER`], or -1, which
+    /// Apache's server has without a `myid`.
+    #[must_use]
+    pub const fn is_anonymous(self) -> bool {
+        matches!(self, Self::ANONYMOUS_OBSERVER | Self(-1))
+    }
 }
 
 impl fmt::Display for ServerId {

@@ -122,12 +122,11 @@ impl QuorumPeer {
         if !is_leader_ours || replica.is_shutting_down {
             return replica.disconnect_clients(DisconnectCause::UnknownOutcome);
         }
-        // Other learners can share an id, so their master would not recognize them.
-        let is_member = self.state.membership.is_member(self.state.id);
         replica.begin_leader_change(LeaderChange {
             epoch: self.state.current_epoch,
             leader: self.leader().expect("the role serves"),
-            master: self.master().filter(|_| is_member),
+            // A master would not recognize an anonymous learner on its next link.
+            master: self.master().filter(|_| !self.state.id.is_anonymous()),
             began_at: now.monotonic,
         });
     }

@@ -66,8 +66,8 @@ pub(crate) struct Leader {
     epoch: u32,
     stage: LeaderStage,
     learners: BTreeMap<QuorumLink, LearnerHandler>,
-    /// The first link of each member in this epoch. It stands for the member as the owner of
-    /// sessions, because their connections outlast a link.
+    /// The first link in this epoch of each learner that keeps its clients. It stands for the
+    /// learner as the owner of sessions, because their connections outlast a link.
     first_links: BTreeMap<ServerId, QuorumLink>,
     /// Learners that wait because another link uses their server id.
     id_conflicts: IdConflicts,
@@ -371,22 +371,18 @@ impl Leader {
     /// Returns the earlier link with this server id, if it is still open. Each member may have only
     /// one link: on a new link, it may have to discard transactions that it acknowledged on the
     /// earlier one, and these acknowledgements would still count. Observers that are not members
-    /// can share an id. They acknowledge no transactions, and many have no id of their own.
+    /// can share an id, unless they repeat writes, which must not also arrive on the earlier link.
     fn earlier_link_of(
         &self,
         member: &MemberState,
         link: QuorumLink,
         server: ServerId,
     ) -> Option<(QuorumLink, &LearnerHandler)> {
-        let is_observer = self
-            .learners
-            .get(&link)
-            .is_some_and(|learner| learner.is_observer);
-        // A removed observer still repeats its writes, so none may arrive on its earlier link.
-        let was_member = self.first_links.contains_key(&server);
-        let may_share = is_observer && !was_member && !member.membership.is_member(server);
-        let learners = self.learners.iter().map(|(&link, learner)| (link, learner));
-        { learners }.find(|(_, learner)| {
+        let learner = self.learners.get(&link);
+        let may_share = !member.membership.is_member(server)
+            && learner.is_some_and(|learner| learner.is_observer && !learner.keeps_clients(server));
+        let mut learners = self.learners.iter().map(|(&link, learner)| (link, learner));
+        learners.find(|(_, learner)| {
             learner.server == Some(server) && !(may_share && learner.is_observer)
         })
     }
@@ -420,7 +416,7 @@ impl Leader {
         learner.server = Some(server);
         learner.accepted_epoch = accepted;
         learner.stage = LearnerStage::InfoReceived;
-        if ctx.member.membership.is_member(server) {
+        if learner.keeps_clients(server) {
             self.first_links.entry(server).or_insert(link);
         }
         match self.stage {

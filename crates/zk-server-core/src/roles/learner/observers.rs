@@ -32,7 +32,7 @@ use crate::{LearnerPort, LearnerStatus, QuorumEffect, QuorumInput, QuorumLink};
 pub(super) struct ObserverMaster {
     epoch: u32,
     links: BTreeMap<QuorumLink, Observer>,
-    /// The newest link of each member, which may be closed.
+    /// The newest link of each observer that keeps its clients. It may be closed.
     last_links: BTreeMap<ServerId, QuorumLink>,
     /// INFORM packets of transactions that are committed and not sent yet.
     unsent_informs: BytesMut,
@@ -169,8 +169,8 @@ impl ObserverMaster {
         }
     }
 
-    /// Passes the sessions of a member with clients from its previous link to `link`. Closes the
-    /// previous link, so that no write arrives there which the member repeats.
+    /// Passes the sessions of an observer with clients from its previous link to `link`. Closes the
+    /// previous link, so that no write arrives there which the observer repeats.
     fn replace_link(&mut self, replica: &mut Replica, server: ServerId, link: QuorumLink) {
         let previous = self.last_links.insert(server, link);
         let has_clients = self
@@ -352,10 +352,8 @@ impl ServingPhase {
                 observer.record_info(info);
                 observer.is_observer = true;
                 observer.stage = LearnerStage::EpochSent;
-                // A removed observer still repeats its writes.
-                let is_member = ctx.member.membership.is_member(server);
-                if let Some(observers) = &mut self.observers
-                    && (is_member || observers.last_links.contains_key(&server))
+                if observer.keeps_clients(server)
+                    && let Some(observers) = &mut self.observers
                 {
                     observers.replace_link(ctx.replica, server, link);
                 }

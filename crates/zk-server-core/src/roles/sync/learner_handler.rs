@@ -112,6 +112,13 @@ impl LearnerHandler {
         }
     }
 
+    /// Whether the learner with this id keeps its clients when a link ends, and repeats their
+    /// writes on the next one. The membership must not decide this: it changes during a link, and
+    /// the two ends may know different ones.
+    pub(in crate::roles) const fn keeps_clients(&self, server: ServerId) -> bool {
+        self.history.is_some() && !server.is_anonymous()
+    }
+
     pub(super) const fn log(&self) -> LearnerLog {
         LearnerLog {
             last: self.last_zxid,

@@ -200,6 +200,29 @@ fn a_write_that_a_removed_observer_repeats_is_applied_once() {
     }
 }
 
+#[test]
+fn an_observer_that_joined_before_it_was_a_member_keeps_its_clients_on_its_next_link() {
+    for has_observer_masters in [false, true] {
+        let observer = ServerId(4);
+        let mut ensemble = CoreEnsemble::new(3, 1);
+        ensemble.kill_all(ensemble.ids());
+        let own_config = core::mem::replace(&mut ensemble.config, CoreEnsemble::new(3, 0).config);
+        ensemble.servers.get_mut(&observer).unwrap().disk.config = Some(own_config);
+        ensemble.settings.has_observer_masters = has_observer_masters;
+        ensemble.core_config.reconfig_enabled = true;
+        ensemble.core_config.skip_acl = true;
+        ensemble.start_all(ensemble.ids());
+        ensemble.run_for(SECOND * 4);
+        let mut client = ensemble.connect_with_request(observer, connect_request(20_000));
+        let line = observer_line(observer);
+        ensemble.call_ok(&mut client, reconfig_request(Some(&line), None));
+
+        ensemble.break_link(ensemble.link_of(observer));
+        ensemble.run_for(SECOND);
+        ensemble.create(&mut client, "/after");
+    }
+}
+
 /// With an idle epoch, the new leader has no transaction of the old leader's epoch.
 #[test]
 fn a_replaced_leader_keeps_its_tree_and_its_clients() {
