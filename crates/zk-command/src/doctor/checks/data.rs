@@ -76,7 +76,7 @@ pub(super) fn check_disk_space(examination: &EnsembleExamination, outcome: &mut 
         ])
     });
     let advice = "A full disk stops the server. Enlarge the disk, or free space with zk files \
-                  purge and zk quarantine.";
+                  purge and zk files quarantine.";
     for (server, [data, log]) in disks {
         let (name, disk) = if log.used_percent() > data.used_percent() {
             ("dataLogDir", log)
@@ -125,7 +125,7 @@ pub(super) fn check_quarantine(examination: &EnsembleExamination, outcome: &mut 
             outcome.add_at(server, Problem, found, advice);
         }
         if corrupt > 0 {
-            let advice = "Check its disk. Then remove the copy with zk quarantine.";
+            let advice = "Check its disk. Then remove the copy with zk files quarantine.";
             outcome.add_at(server, Warning, "it has found corrupt files", advice);
         }
     }
