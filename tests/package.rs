@@ -240,6 +240,8 @@ fn check_chain_of_guides(network: &DebianNetwork) {
         "Use the admin port",
     ];
     let printed = network.run(&[
+        // The guides leave a loop after an error, so that the operator's shell stays open.
+        "break() { exit 1; }",
         &read_commands("before-production", &["2. Switch on the metrics"]),
         &read_commands("tls-and-sasl", &securing),
         &read_commands(
