@@ -23,6 +23,8 @@ const PAUSE_MAX: SignedDuration = SignedDuration::from_secs(5);
 const THREE: &[u8] = &[1, 2, 3];
 const SECRETS: &str =
     "tls.existingSecret=tls,sasl.existingSecret=sasl,superUser.existingSecret=super";
+/// The pods change the members as the super user, whose digest depends on this setting.
+const OTHER_DIGEST: &str = r"config.DigestAuthenticationProvider\.digestAlg=SHA-256";
 
 const CREATE_SECRETS: &str = r#"
 domain=$1.svc.cluster.local
@@ -51,7 +53,7 @@ echo secret | kubectl -n "$1" create secret generic super --from-file password=/
 fn an_ensemble_is_installed_scaled_upgraded_drained_secured_and_restored() {
     let namespace = &TestNamespace::create("zookeeper");
     create_secrets(namespace);
-    namespace.install(&format!("replicas=1,{SECRETS}"));
+    namespace.install(&format!("replicas=1,{SECRETS},{OTHER_DIGEST}"));
     namespace.wait_for_members(&[1]);
     namespace.helm("test zookeeper");
 
