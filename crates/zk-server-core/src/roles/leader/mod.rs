@@ -378,12 +378,13 @@ impl Leader {
         link: QuorumLink,
         server: ServerId,
     ) -> Option<(QuorumLink, &LearnerHandler)> {
-        let learner = self.learners.get(&link);
-        let may_share = !member.membership.is_member(server)
-            && learner.is_some_and(|learner| learner.is_observer && !learner.keeps_clients(server));
+        let can_share =
+            |learner: &LearnerHandler| learner.is_observer && !learner.keeps_clients(server);
+        let may_share =
+            !member.membership.is_member(server) && self.learners.get(&link).is_some_and(can_share);
         let mut learners = self.learners.iter().map(|(&link, learner)| (link, learner));
         learners.find(|(_, learner)| {
-            learner.server == Some(server) && !(may_share && learner.is_observer)
+            learner.server == Some(server) && !(may_share && can_share(learner))
         })
     }
 

@@ -169,15 +169,10 @@ impl ObserverMaster {
         }
     }
 
-    /// Passes the sessions of an observer with clients from its previous link to `link`. Closes the
-    /// previous link, so that no write arrives there which the observer repeats.
+    /// Passes the sessions of an observer from its previous link to `link`. Closes the previous
+    /// link, so that no write arrives there which the observer repeats.
     fn replace_link(&mut self, replica: &mut Replica, server: ServerId, link: QuorumLink) {
-        let previous = self.last_links.insert(server, link);
-        let has_clients = self
-            .links
-            .get(&link)
-            .is_some_and(|observer| observer.has_clients);
-        let Some(previous) = previous.filter(|_| has_clients) else {
+        let Some(previous) = self.last_links.insert(server, link) else {
             return;
         };
         if self.links.remove(&previous).is_some() {

@@ -52,7 +52,7 @@ pub(in crate::roles) struct LearnerHandler {
     /// The newest transaction that it knew as committed when it connected.
     committed_zxid: Zxid,
     /// Whether a snapshot would disconnect its clients.
-    pub(in crate::roles) has_clients: bool,
+    pub(super) has_clients: bool,
     /// The link is closed if no packet has arrived until this time.
     pub(in crate::roles) deadline: Duration,
     /// The oldest proposal that it has not acknowledged, and until when it must acknowledge that.

@@ -20,17 +20,32 @@ fn follower_info(server: ServerId, accepted: u32) -> FromLearner {
 }
 
 #[test]
-fn all_anonymous_observers_are_served() {
-    let mut ensemble = CoreEnsemble::with_leader(3, 0);
-    let leader = ensemble.leader();
-    for _ in 0..2 {
-        let packet = FromLearner::ObserverInfo {
-            accepted: Zxid::ZERO,
-            info: Some(learner_info(ServerId::ANONYMOUS_OBSERVER)),
-        };
-        ensemble.send_as_unknown_server(leader, packet);
+fn only_anonymous_observers_and_those_of_apache_share_an_id() {
+    let ours = Some(zk_proto::quorum::HistoryReport {
+        status: HistoryStatus::default(),
+        committed_zxid: Zxid::ZERO,
+    });
+    for (server, histories, accepted) in [
+        (ServerId::ANONYMOUS_OBSERVER, [&None, &None], 2),
+        (ServerId::ANONYMOUS_OBSERVER, [&ours, &ours], 2),
+        (ServerId(9), [&None, &None], 2),
+        (ServerId(9), [&ours, &None], 1),
+        (ServerId(9), [&None, &ours], 1),
+        (ServerId(9), [&ours, &ours], 1),
+    ] {
+        let mut ensemble = CoreEnsemble::with_leader(3, 0);
+        let leader = ensemble.leader();
+        for history in histories {
+            let mut info = learner_info(server);
+            info.history.clone_from(history);
+            let packet = FromLearner::ObserverInfo {
+                accepted: Zxid::ZERO,
+                info: Some(info),
+            };
+            ensemble.send_as_unknown_server(leader, packet);
+        }
+        assert_eq!(ensemble.core(leader).learners().len(), 2 + accepted);
     }
-    assert_eq!(ensemble.core(leader).learners().len(), 4);
 }
 
 #[test]
