@@ -174,6 +174,10 @@ impl TaskBackoff {
             warn!(path = self.path, %error, "a recipe has stopped");
             return Err(error);
         }
+        if error.kind() == Some(&ErrorKind::Closed) {
+            // A closing client refuses requests before its session has ended.
+            return Err(error);
+        }
         self.zk.live_session().await?;
         warn!(path = self.path, %error, "a recipe has failed; trying again");
         if now() - self.resumed_at > RESET_BACKOFF_AFTER {
@@ -191,3 +195,22 @@ impl TaskBackoff {
 
 /// After this time without a failure, the pauses begin again with the shortest one.
 const RESET_BACKOFF_AFTER: Duration = Duration::from_secs(60);
+
+#[cfg(test)]
+mod tests {
+    use zk_testkit::TestServer;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_task_stops_when_its_client_begins_to_close() {
+        let server = TestServer::start().await.unwrap();
+        let zk = server.client().await.unwrap();
+        assert!(zk.close(Duration::MAX).await.session_closed);
+        let refusal = zk.get("/").await.unwrap_err();
+        // The session of this client stands for one whose end the server has not confirmed yet.
+        let live = server.client().await.unwrap();
+        let mut backoff = TaskBackoff::new(&live, "/");
+        assert!(backoff.pause(refusal.into()).await.is_err());
+    }
+}
