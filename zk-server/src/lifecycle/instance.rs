@@ -21,6 +21,7 @@ use tracing::field::display;
 use tracing::{info, warn};
 use zk_storage::FileSystem;
 
+#[cfg(feature = "console")]
 use crate::admin::console::console_routes;
 use crate::clients::eviction;
 use crate::clock::ServerClock;
@@ -31,7 +32,6 @@ use crate::error::ServerError;
 use crate::lifecycle::recovery;
 use crate::lifecycle::restore::RestoreRequest;
 use crate::lifecycle::status::ServerStatus;
-#[cfg(feature = "console")]
 use crate::limits::buffers::unflushed_bytes_max;
 use crate::limits::tree::{report_low_memory, tree_bytes_max};
 use crate::messages::{MESSAGES_WAITING_MAX, QUERIES_WAITING_MAX};
