@@ -240,7 +240,7 @@ fn check_chain_of_guides(network: &DebianNetwork) {
         "Use the admin port",
     ];
     let printed = network.run(&[
-        // The guides leave a loop after an error, so that the operator's shell stays open.
+        // The guides leave a loop after an error. Here, that must fail the test.
         "break() { exit 1; }",
         &read_commands("before-production", &["2. Switch on the metrics"]),
         &read_commands("tls-and-sasl", &securing),

@@ -1,5 +1,5 @@
-//! `zk load`: a restore of subtrees whose source is a dump. It checks the whole input first, so an
-//! invalid line changes nothing.
+//! `zk load`: a restore of subtrees whose source is a dump. It reads the whole input into memory
+//! first, so a malformed line changes nothing. A server can still refuse a later write.
 #![expect(clippy::disallowed_methods, reason = "reads a file")]
 
 use std::collections::{BTreeMap, BTreeSet};
