@@ -24,9 +24,9 @@ use zk_proto::{EventType, KeeperState, Perms, ReplyHeader, Response, WatcherEven
 use super::Replica;
 use super::watch_table::WatchListId;
 use crate::scheduler::cost::{ITEM_STEPS, lookup_steps};
-use crate::scheduler::memory::RetainedBytes;
 use crate::session::ConnSlot;
 use crate::tree::{SharedAcl, ZnodeChange, ZnodeChangeKind};
+use crate::util::retained_bytes::RetainedBytes;
 use crate::{Effect, WatchNotification};
 
 /// The events of the transaction that is being applied.

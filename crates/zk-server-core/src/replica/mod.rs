@@ -54,12 +54,12 @@ use crate::history::snapshot_schedule::{SnapshotSchedule, TreeSize};
 use crate::history::voter_rank::VoterRank;
 use crate::replica::watch_table::WatchTable;
 use crate::scheduler::Scheduler;
-use crate::scheduler::memory::RetainedBytesTotal;
 use crate::session::ConnSlot;
 use crate::session::ids::SessionIdGenerator;
 use crate::session::table::{OpenSession, SessionTable};
 use crate::session::tracker::SessionTracker;
 use crate::tree::{FuzzyRange, LogTail, RecoveredState, Tree};
+use crate::util::retained_bytes::RetainedBytesTotal;
 use crate::{
     ClientLoad, CloseReason, CoreConfig, CoreCounters, DisconnectCause, Effect, InputTime,
     SnapshotView,

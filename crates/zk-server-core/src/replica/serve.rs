@@ -19,9 +19,9 @@ use super::long_read::LongRead;
 use super::page::PageRead;
 use super::queue::{DeferredRequest, RequestAction};
 use super::watch_requests::ResentWatches;
-use crate::scheduler::memory::RetainedBytes;
 use crate::scheduler::{FORCED_STEPS_MAX, WaitReason};
 use crate::session::ConnSlot;
+use crate::util::retained_bytes::RetainedBytes;
 use crate::{CloseReason, Effect};
 
 /// A partly served request.

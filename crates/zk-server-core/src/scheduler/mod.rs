@@ -14,7 +14,6 @@
 pub(crate) mod cost;
 pub(crate) mod fair_queue;
 mod long_writes;
-pub(crate) mod memory;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::net::IpAddr;

@@ -1,4 +1,4 @@
-//! Counts the memory of values that wait for clients.
+//! Counts the memory of values for as long as they exist.
 
 use alloc::sync::Arc;
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
