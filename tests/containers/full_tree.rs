@@ -1,4 +1,4 @@
-//! No leak makes the kernel kill a server with 128 MiB, even in a snapshot, rejoin or freeze.
+//! No leak makes the kernel kill a server with 128 MiB, even in a burst, snapshot or freeze.
 
 use futures::future::join_all;
 use zk_client::{Acl, Client, ErrorKind, Id, Perms, Txn};
@@ -97,6 +97,17 @@ async fn leak_until_refused(zk: &Client, (leak, count): (Leak, usize), writer: u
     }
 }
 
+/// Sends 86 MB at once through all servers, several times. No write may fail.
+async fn write_bursts(ensemble: &SmallEnsemble) {
+    let clients = join_all((0..12).map(|number| ensemble.connect(number % 3 + 1))).await;
+    let write = async |zk: &Client| {
+        for round in 0..4 {
+            zk.set("/large", vec![round; 900_000]).await.unwrap();
+        }
+    };
+    join_all(clients.iter().flat_map(|zk| [zk; 8]).map(write)).await;
+}
+
 #[tokio::test]
 async fn small_servers_survive_each_leak() {
     for leak in LEAKS {
@@ -105,6 +116,7 @@ async fn small_servers_survive_each_leak() {
         zk.ensure("/leak").await.unwrap();
         zk.create("/large", vec![0; 900_000]).await.unwrap();
         join_all((0..4).map(|writer| leak_until_refused(&zk, leak, writer))).await;
+        write_bursts(&ensemble).await;
 
         // Server 3 gets a snapshot, while these writes cause further ones.
         ensemble.docker(&["stop"], 3, &[]);

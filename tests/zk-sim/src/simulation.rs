@@ -697,9 +697,11 @@ impl Simulation {
     fn is_drained(&self) -> bool {
         let newest = self.ctx.checker.newest_zxid();
         let is_equal = |server: &SimServer| {
-            server
-                .core()
-                .is_some_and(|core| core.last_zxid() == newest && core.outstanding_count() == 0)
+            server.core().is_some_and(|core| {
+                core.last_zxid() == newest
+                    && core.outstanding_count() == 0
+                    && core.in_flight_bytes() == 0
+            })
         };
         let is_kept = |&id: &SessionId| {
             let mut clients = self.clients.iter();

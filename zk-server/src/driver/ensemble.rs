@@ -25,6 +25,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) struct EnsembleLinks {
     pub(super) peers: Arc<PeerContext>,
     pub(super) election: ElectionConnections,
+    /// The last result of [`PeerContext::in_flight_bytes_max`].
+    pub(super) in_flight_bytes_max: usize,
     links: HashMap<QuorumLink, PeerLink>,
     /// The links that receive something at the end of this iteration.
     dirty_links: Vec<QuorumLink>,
@@ -32,8 +34,7 @@ pub(super) struct EnsembleLinks {
 
 struct PeerLink {
     outgoing: Arc<SendQueue>,
-    /// Whether this server is the learner on this link. It then also forwards its clients' writes
-    /// on it.
+    /// Whether this server is the learner on this link.
     is_to_master: bool,
     items: Vec<ToPeer>,
     /// The snapshot that follows the last SNAP packet.
@@ -44,6 +45,7 @@ impl EnsembleLinks {
     pub(super) fn new(peers: Arc<PeerContext>, now: Duration) -> Self {
         Self {
             election: ElectionConnections::new(Arc::clone(&peers), now),
+            in_flight_bytes_max: peers.in_flight_bytes_max(),
             peers,
             links: HashMap::new(),
             dirty_links: Vec::new(),
@@ -132,13 +134,6 @@ impl EnsembleLinks {
         self.links.values().any(|link| !link.is_to_master)
     }
 
-    /// Whether many forwarded writes wait to be sent to the leader. The leader answers these
-    /// writes. Each answer wakes the loop, which then checks this again.
-    pub(super) fn is_forwarding_behind(&self) -> bool {
-        let mut links = self.links.values();
-        links.any(|link| link.is_to_master && link.outgoing.is_half_full())
-    }
-
     /// Returns the snapshot that follows the SNAP packet. If the link has closed, returns an ended
     /// stream.
     pub(super) fn take_snapshot(&mut self, link: QuorumLink) -> SnapshotStream {
@@ -161,6 +156,7 @@ impl EnsembleLinks {
         );
         let old = self.peers.own_line();
         self.peers.set_membership(known);
+        self.in_flight_bytes_max = self.peers.in_flight_bytes_max();
         self.election.set_members(now);
         [old, self.peers.own_line()]
     }

@@ -239,15 +239,19 @@ impl LoopState {
         !self.server.is_disk_far_behind() && !self.core.has_postponed_inputs()
     }
 
-    /// Whether the writes of clients are faster than the disk, the audit log or the leader. Without
-    /// a pause, the queue to the leader would overflow, and a follower would lose its leader.
-    fn needs_backpressure(&self) -> bool {
-        let (ensemble, audit) = (&self.dispatcher.ensemble, &self.dispatcher.audit);
-        self.server.is_disk_far_behind()
-            || ensemble
-                .as_ref()
-                .is_some_and(EnsembleLinks::is_forwarding_behind)
-            || audit.as_ref().is_some_and(AuditLog::is_behind)
+    /// Lets the writes of clients wait while they are faster than the quorum, the disk or the audit
+    /// log.
+    fn update_backpressure(&mut self, now: InputTime) {
+        let audit = self.dispatcher.audit.as_ref();
+        let ensemble = self.dispatcher.ensemble.as_ref();
+        let in_flight_bytes = self.core.in_flight_bytes();
+        let is_needed = ensemble.is_some_and(|links| in_flight_bytes > links.in_flight_bytes_max)
+            || self.server.is_disk_far_behind()
+            || audit.is_some_and(AuditLog::is_behind);
+        if self.has_backpressure != is_needed {
+            self.has_backpressure = is_needed;
+            self.handle_input(now, Input::Backpressure(is_needed));
+        }
     }
 
     fn handle_input(&mut self, now: InputTime, input: Input) {
@@ -373,10 +377,6 @@ impl LoopState {
 
     /// Handles all deadlines that have passed. This includes the turn of the core's scheduler.
     fn on_tick(&mut self, now: InputTime) {
-        if self.has_backpressure != self.needs_backpressure() {
-            self.has_backpressure = !self.has_backpressure;
-            self.handle_input(now, Input::Backpressure(self.has_backpressure));
-        }
         if self
             .core
             .next_deadline()
@@ -442,6 +442,7 @@ impl LoopState {
             .report_committed(self.core.committed_zxid());
         let bytes = self.dispatcher.send_to_storage()?;
         self.server.unflushed_bytes.fetch_add(bytes, Relaxed);
+        self.update_backpressure(now);
         self.publish_status();
         self.recorder.on_iteration_end(now, &self.core);
         Ok(())

@@ -45,7 +45,7 @@ use zk_server_core::{LearnerPort, ResolvedHosts};
 use crate::clock::ServerClock;
 use crate::config::{Config, Membership, QuorumConfig, SaslConfig};
 use crate::error::ServerError;
-use crate::limits::buffers::bytes_per_peer_max;
+use crate::limits::buffers::{bytes_per_peer_max, received_messages_max};
 use crate::mutex::lock;
 use crate::security::Security;
 use crate::stats::ServerStats;
@@ -55,8 +55,8 @@ use resolver::MemberResolver;
 pub(crate) use send_queue::{ChunkStream, SendQueue, ToPeer};
 pub(crate) use traffic::LinkTraffic;
 
-/// Maximum number of messages of one kind that wait for the loop. When it is reached, senders wait.
-const MESSAGES_WAITING_MAX: usize = 256;
+/// Maximum number of election messages that wait for the loop. When it is reached, senders wait.
+const ELECTION_MESSAGES_MAX: usize = 256;
 /// Room for the fields of a packet besides the longest record.
 const PACKET_OVERHEAD_BYTES: usize = 1024;
 
@@ -218,9 +218,9 @@ impl PeerContext {
         stats: &Arc<ServerStats>,
         clock: ServerClock,
     ) -> (Arc<Self>, PeerReceivers) {
-        let (to_loop, all) = mpsc::channel(MESSAGES_WAITING_MAX);
-        let (from_leader, leader) = mpsc::channel(MESSAGES_WAITING_MAX);
-        let (from_election, election) = mpsc::channel(MESSAGES_WAITING_MAX);
+        let (to_loop, all) = mpsc::channel(received_messages_max(config));
+        let (from_leader, leader) = mpsc::channel(received_messages_max(config));
+        let (from_election, election) = mpsc::channel(ELECTION_MESSAGES_MAX);
         let quorum = &config.quorum;
         let connect_limit = quorum.connect_limit.map_or(quorum.init_limit, u32::from);
         let configured = Some(&membership.ensemble).filter(|config| !has_version(config));
@@ -282,6 +282,12 @@ impl PeerContext {
     /// Whether a server is in the current membership or in one that may replace it.
     fn is_member(&self, id: ServerId) -> bool {
         !self.addresses(id, PeerPort::Quorum).is_empty()
+    }
+
+    /// Above this many [bytes in flight](zk_server_core::Core::in_flight_bytes), further writes
+    /// wait. Those of all members then fill about a third of the leader's queue to a learner.
+    pub(crate) fn in_flight_bytes_max(&self) -> usize {
+        self.queue_bytes_max / 3 / self.members().active().servers().len().max(1)
     }
 
     /// The hosts of all members, and of the servers that only this server's file lists.

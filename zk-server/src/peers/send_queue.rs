@@ -104,12 +104,6 @@ impl SendQueue {
         true
     }
 
-    /// Whether the queue is more than half full. Senders that can wait should then do so, before
-    /// the queue overflows and the link closes.
-    pub(crate) fn is_half_full(&self) -> bool {
-        self.unwritten_bytes.load(Relaxed) > self.limit_bytes() / 2
-    }
-
     /// Takes all items that were posted since the last call, at least one. Returns `None` after the
     /// last one.
     ///
@@ -220,10 +214,8 @@ mod tests {
     async fn written_packets_free_the_queue() {
         let outgoing = SendQueue::new(10);
         assert!(outgoing.post(packets_of_size(100)));
-        assert!(outgoing.is_half_full());
         assert_eq!(outgoing.take().await.unwrap().len(), 1);
         outgoing.on_written(100);
-        assert!(!outgoing.is_half_full());
         assert!(outgoing.post(packets_of_size(1)));
         assert!(outgoing.post(packets_of_size(1)));
         assert_eq!(outgoing.take().await.unwrap().len(), 2);

@@ -111,6 +111,8 @@ pub(crate) struct Replica {
     pub(crate) steps: usize,
     /// The memory of unsent events, answers and unfinished replies.
     retained_bytes: RetainedBytesTotal,
+    /// The length of the submitted requests that have no answer yet.
+    pub(crate) in_flight_bytes: RetainedBytesTotal,
 }
 
 impl Replica {
@@ -154,6 +156,7 @@ impl Replica {
             scheduler: Scheduler::new(config.turn_steps, config.long_write_steps, now.monotonic),
             steps: 0,
             retained_bytes: RetainedBytesTotal::default(),
+            in_flight_bytes: RetainedBytesTotal::default(),
             tree,
             tail,
             has_tree: true,

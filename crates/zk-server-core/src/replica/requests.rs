@@ -14,7 +14,7 @@ use super::page::PageRead;
 use super::queue::{DeferredRequest, ReplyZxid, RequestAction};
 use super::serve::RemainingWork;
 use crate::replica::reader::{ReadAnswer, TreeReader, watch_to_set};
-use crate::scheduler::cost::{ITEM_STEPS, forced_read_steps, request_steps};
+use crate::scheduler::cost::{ITEM_STEPS, encoded_bytes, forced_read_steps, request_steps};
 use crate::session::ConnSlot;
 use crate::session::extended_write::ExtendedWrite;
 use crate::session::request_kind::RequestKind;
@@ -152,6 +152,8 @@ impl Replica {
         let conn = self.conns.get_mut(slot);
         conn.is_closing |= kind == RequestKind::CloseSession;
         let audit = || AuditedWrite::new(conn.session, &conn.identities, request).map(Box::new);
+        // A learner forwards the identities with each request.
+        let bytes = encoded_bytes(|out| request.encode(out)) + conn.identities.total_bytes();
         let submitted = SubmittedRequest {
             xid,
             conn: conn.id,
@@ -161,6 +163,7 @@ impl Replica {
             extended: ExtendedWrite::of(request),
             audited: self.config.is_audited.then(audit).flatten(),
             request: None,
+            _in_flight: self.in_flight_bytes.track(bytes),
         };
         let session = conn.session_slot;
         let session = session.expect("only accepted connections send requests");

@@ -270,6 +270,13 @@ impl Core {
         self.replica.retained_bytes()
     }
 
+    /// The bytes of the writes and syncs of this server's clients that have begun and have no
+    /// result yet. The caller limits them with [backpressure](crate::Input::Backpressure).
+    #[must_use]
+    pub fn in_flight_bytes(&self) -> usize {
+        self.replica.in_flight_bytes.get()
+    }
+
     /// The work of the core since its start. A step takes about 0.05 µs.
     #[must_use]
     pub const fn steps_done(&self) -> usize {

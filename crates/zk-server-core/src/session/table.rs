@@ -18,6 +18,7 @@ use zk_proto::{Request, SessionId, SnapshotSession, TxnHeader, Xid, Zxid};
 use crate::session::extended_write::ExtendedWrite;
 use crate::session::request_kind::RequestKind;
 use crate::session::{ConnSlot, SessionSlot};
+use crate::util::retained_bytes::RetainedBytes;
 use crate::util::slab::Slab;
 use crate::{AuditedWrite, ConnId, Effect};
 
@@ -38,7 +39,7 @@ pub(crate) struct OpenSession {
 }
 
 /// A request that waits for its transaction or for the leader's answer.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) struct SubmittedRequest {
     pub(crate) xid: Xid,
     /// The connection that receives the answer.
@@ -54,6 +55,8 @@ pub(crate) struct SubmittedRequest {
     pub(crate) audited: Option<Box<AuditedWrite>>,
     /// The request, for the case that the next leader needs it. `None` on a standalone server.
     pub(crate) request: Option<Request>,
+    /// Counts the request in [`Core::in_flight_bytes`](crate::Core::in_flight_bytes).
+    pub(crate) _in_flight: RetainedBytes,
 }
 
 impl SubmittedRequest {
@@ -280,6 +283,7 @@ impl SessionTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::util::retained_bytes::RetainedBytesTotal;
     use alloc::vec;
 
     const CONN: ConnId = ConnId(1);
@@ -289,6 +293,7 @@ mod tests {
             extended: None,
             audited: None,
             request: None,
+            _in_flight: RetainedBytesTotal::default().track(0),
             xid: Xid(xid),
             conn: CONN,
             after_zxid: Zxid(after),
@@ -305,24 +310,11 @@ mod tests {
         session.submit(submitted_request(1, 10));
         session.submit(submitted_request(2, 10));
         assert_eq!(session.submitted_count(), 2);
-        assert_eq!(
-            session.take_answered(Xid(1), Zxid(10)),
-            None,
-            "requested through another server"
-        );
-        assert_eq!(
-            session.take_answered(Xid(2), Zxid(11)),
-            None,
-            "an older request is unanswered"
-        );
-        assert_eq!(
-            session.take_answered(Xid(1), Zxid(11)),
-            Some(submitted_request(1, 10))
-        );
-        assert_eq!(
-            session.take_answered(Xid(2), Zxid(12)),
-            Some(submitted_request(2, 10))
-        );
+        let mut answer = |xid, zxid| Some(session.take_answered(Xid(xid), Zxid(zxid))?.xid);
+        assert_eq!(answer(1, 10), None, "requested through another server");
+        assert_eq!(answer(2, 11), None, "an older request is unanswered");
+        assert_eq!(answer(1, 11), Some(Xid(1)));
+        assert_eq!(answer(2, 12), Some(Xid(2)));
         assert_eq!(
             (session.answered_count(), session.submitted_count()),
             (2, 2)
@@ -335,7 +327,7 @@ mod tests {
         let slot = sessions.open_global(SessionId(5), 1_000);
         let session = sessions.get_mut(slot);
         session.submit(submitted_request(1, 10));
-        assert_eq!(session.take_sync(Xid(1)), None);
+        assert!(session.take_sync(Xid(1)).is_none());
     }
 
     #[test]

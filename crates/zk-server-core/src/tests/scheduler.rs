@@ -586,6 +586,18 @@ fn held_writes_wait_while_reads_continue() {
 }
 
 #[test]
+fn a_write_is_in_flight_until_it_is_applied_even_if_its_client_has_left() {
+    let mut measured = MeasuredHarness::new();
+    let client = measured.connect();
+    measured.send(&client, [checks(100)]);
+    let (conn, by_client) = (client.conn, true);
+    measured.input(Input::Disconnected { conn, by_client });
+    assert!(measured.harness.server.in_flight_bytes() > 1_000);
+    measured.run();
+    assert_eq!(measured.harness.server.in_flight_bytes(), 0);
+}
+
+#[test]
 fn only_the_close_session_of_a_client_that_has_left_waits_for_a_later_turn() {
     let mut measured = MeasuredHarness::new();
     let client = measured.connect();

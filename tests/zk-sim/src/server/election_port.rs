@@ -1,5 +1,5 @@
 //! The election port: the shell around the core's
-//! [`ElectionLinks`](zk_server_core::election::links::Links).
+//! [`ElectionLinks`](zk_server_core::election::links::ElectionLinks).
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{
