@@ -135,7 +135,10 @@ check_injected_bugs() {
 }
 
 check_new_seeds() {
-    local simulator=(cargo run --quiet --locked --profile suites --package zk-sim -- --jobs 2)
+    local simulator=(target/suites/zk-sim --jobs 2)
+    install_kerberos_headers
+    # These options reuse the build of the suites.
+    cargo build --quiet --locked --profile suites --workspace --features suites,release-features --bin zk-sim
     "${simulator[@]}" --seeds "$seed..$((seed + 100))" | tail -n 30
     "${simulator[@]}" --seeds "$seed..$((seed + 200))" --recipes | tail -n 30
 }

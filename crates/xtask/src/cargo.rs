@@ -113,3 +113,30 @@ pub(crate) fn cargo_command(arguments: &[&str]) -> Command {
     }
     command
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    fn crates_with_features(selection: &[&str]) -> BTreeSet<String> {
+        let mut tree = cargo_command(&["tree", "--prefix=none", "--format={p} {f}"]);
+        let output = read_output(tree.arg(SUITES_FEATURES).args(selection)).unwrap();
+        output
+            .lines()
+            .map(|line| line.replace(" (*)", ""))
+            .collect()
+    }
+
+    #[test]
+    fn the_suites_reuse_the_build_of_their_binaries() {
+        let binaries = crates_with_features(&["--workspace", "--edges=no-dev"]);
+        let tests = crates_with_features(&SUITES_PACKAGES);
+        let built_twice: Vec<_> = binaries.difference(&tests).collect();
+        assert!(
+            built_twice.is_empty(),
+            "see workspace-hack: {built_twice:?}"
+        );
+    }
+}
