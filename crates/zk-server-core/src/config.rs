@@ -115,7 +115,8 @@ pub struct Limits {
     /// with QUOTAEXCEEDED. The leader applies the lowest limit of all voters.
     pub tree_bytes_max: u64,
     /// Bytes of transactions that wait for the disk, before the shell applies backpressure. A
-    /// leader whose disk hangs resigns at half of them.
+    /// leader whose disk hangs resigns at half of them. A member also keeps a quarter as many bytes
+    /// of applied transactions for its learners.
     pub unflushed_bytes_max: usize,
     /// Length of a request. The shell enforces it, and the core reports it to ClickHouse.
     pub request_bytes_max: usize,

@@ -38,6 +38,7 @@ use zk_tls::MaybeTlsStream;
 
 use super::first_message::{self, FirstMessage};
 use super::login::ConnectionLogin;
+use super::read_buffer::reserve_exact;
 use super::snapshot_download::{self, ConnectionDownload};
 use super::tls_records::RecordWriter;
 use crate::clients::ConnectionHandle;
@@ -796,13 +797,17 @@ impl ConnectionTask {
     /// Makes room for the next read. A long frame gets its memory step by step, so that a client
     /// cannot reserve much memory with a few bytes.
     fn reserve_input(&mut self) {
-        let frame = match self.input.first_chunk::<4>() {
-            Some(&length) => 4 + u32::from_be_bytes(length) as usize,
-            None => 4,
-        };
-        let missing = frame.saturating_sub(self.input.len());
-        self.input
-            .reserve(missing.min(self.input.len()).max(READ_BUFFER_BYTES));
+        let frame_bytes = 4 + self.next_frame_length().unwrap_or(0);
+        let received = self.input.len();
+        if frame_bytes <= READ_BUFFER_BYTES {
+            self.input.reserve(READ_BUFFER_BYTES);
+        } else if received == self.input.capacity() {
+            let missing = frame_bytes.saturating_sub(received);
+            reserve_exact(
+                &mut self.input,
+                missing.min(7 * received).max(READ_BUFFER_BYTES),
+            );
+        }
     }
 
     fn release_buffers(&mut self) {

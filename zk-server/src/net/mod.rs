@@ -8,6 +8,7 @@ mod connection;
 mod first_message;
 mod listener;
 mod login;
+pub(crate) mod read_buffer;
 mod snapshot_download;
 mod tls_records;
 

@@ -23,7 +23,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{debug, info};
-use zk_proto::quorum::{FromLeader, FromLearner, HistoryReport, Packet, split_packet};
+use zk_proto::quorum::{
+    FromLeader, FromLearner, HistoryReport, Packet, missing_data_bytes, split_packet,
+};
 use zk_proto::{DecodeError, Record as _, ServerId};
 use zk_server_core::{LearnerPort, QuorumLink, SnapshotView};
 use zk_startup::SnapshotViewSource;
@@ -38,6 +40,7 @@ use super::{
 use crate::limits::log_limit::warn_limited;
 use crate::limits::slots::{SlotGuard, SlotOwner, SlotPool};
 use crate::net;
+use crate::net::read_buffer::reserve_exact;
 use crate::stats::LearnerStats;
 
 /// Maximum number of connected learners. Members and other servers are counted separately.
@@ -516,7 +519,9 @@ async fn read_more(
     traffic: &LinkTraffic,
 ) -> Result<(), QuorumLinkError> {
     if input.capacity() - input.len() < READ_SPACE_BYTES_MIN {
-        input.reserve(READ_BUFFER_BYTES.max(input.len()));
+        // The buffer ends with a long packet, and never grows again before that.
+        let room = missing_data_bytes(input) + 2 * READ_SPACE_BYTES_MIN;
+        reserve_exact(input, room.max(READ_BUFFER_BYTES));
     }
     let _reading = traffic.begin_read();
     let bytes = socket.read_buf(input).await?;

@@ -41,5 +41,5 @@ pub use initial_message::{
 pub use learner_info::{LearnerInfo, PROTOCOL_VERSION};
 pub use lineage::{EpochStart, Lineage};
 pub use notification::{NOTIFICATION_BYTES_MAX, NOTIFICATION_VERSION, Notification, ServerState};
-pub use packet::{PACKET_IDS_MAX, Packet, split_packet};
+pub use packet::{PACKET_IDS_MAX, Packet, missing_data_bytes, split_packet};
 pub use server_line::{EnsembleServer, ServerAddress, ServerLineError, ServerRole};

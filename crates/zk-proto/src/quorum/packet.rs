@@ -19,6 +19,8 @@ use crate::{DecodeError, Id, Reader, Record, Writer, Zxid};
 /// The maximal number of ids in a packet. Apache's server has no limit. A client reaches this limit
 /// only if it authenticates this many times on one connection.
 pub const PACKET_IDS_MAX: usize = 10_000;
+/// The data of a packet follows its type and its zxid.
+const DATA_POSITION: usize = 12;
 
 /// Length of the shortest id, which consists of two empty strings.
 const ID_BYTES_MIN: usize = 8;
@@ -74,11 +76,25 @@ pub fn split_packet<P: Packet>(
     P::decode(&mut Reader::new(&packet)).map(Some)
 }
 
+/// The bytes that `input` lacks of its first packet's data, or 0 if their length has not arrived.
+/// Call [`split_packet`] first, which checks that length.
+#[must_use]
+pub fn missing_data_bytes(input: &[u8]) -> usize {
+    let mut walk = LengthScanner {
+        input,
+        position: DATA_POSITION,
+    };
+    let length = walk.read_length("packet data", usize::MAX).ok().flatten();
+    length.map_or(0, |length| {
+        (walk.position + length).saturating_sub(input.len())
+    })
+}
+
 /// The length of the packet at the start of `input`. `None` if the packet is incomplete.
 fn complete_packet_bytes(input: &[u8], limit: usize) -> Result<Option<usize>, DecodeError> {
     let mut walk = LengthScanner {
         input,
-        position: 12,
+        position: DATA_POSITION,
     };
     let Some(data) = walk.read_length("packet data", limit)? else {
         return Ok(None);

@@ -27,9 +27,9 @@ pub(crate) struct AppliedHistory {
 }
 
 impl AppliedHistory {
-    pub(crate) fn new(last_txn: Option<TxnHeader>, txns_max: usize) -> Self {
+    pub(crate) fn new(last_txn: Option<TxnHeader>, recent: RecentTxns) -> Self {
         Self {
-            recent: RecentTxns::new(txns_max),
+            recent,
             last_txn,
             digests: VecDeque::new(),
         }

@@ -5,26 +5,25 @@ use alloc::collections::VecDeque;
 use bytes::Bytes;
 use zk_proto::Zxid;
 
-/// The most memory that the transactions may take.
-const BYTES_MAX: usize = 16 << 20;
-
 /// The last part of the history without a gap, up to the last applied transaction.
 #[derive(Debug, Clone)]
 pub(crate) struct RecentTxns {
     txns: VecDeque<(Zxid, Bytes)>,
     txns_max: usize,
     bytes: usize,
+    bytes_max: usize,
     /// Learners cannot receive later transactions from the log, so `txns_max` does not drop them.
     pub(crate) flushed_zxid: Option<Zxid>,
 }
 
 impl RecentTxns {
     /// Creates an empty history that keeps up to `txns_max` transactions (`commitLogCount`).
-    pub(crate) fn new(txns_max: usize) -> Self {
+    pub(crate) fn new(txns_max: usize, bytes_max: usize) -> Self {
         Self {
             txns: VecDeque::new(),
             txns_max,
             bytes: 0,
+            bytes_max,
             flushed_zxid: None,
         }
     }
@@ -47,7 +46,7 @@ impl RecentTxns {
         let is_first_flushed =
             self.flushed_zxid.is_none() || self.first_zxid() <= self.flushed_zxid;
         self.txns.len() > self.txns_max && is_first_flushed
-            || self.bytes > BYTES_MAX && self.txns.len() > 1
+            || self.bytes > self.bytes_max && self.txns.len() > 1
     }
 
     /// Forgets everything, because the history has been replaced.
@@ -99,7 +98,7 @@ mod tests {
 
     #[test]
     fn the_oldest_transactions_are_dropped_first() {
-        let mut recent = RecentTxns::new(3);
+        let mut recent = RecentTxns::new(3, usize::MAX);
         for zxid in [1, 2, 5, 6] {
             recent.push(Zxid(zxid), &Bytes::new());
         }
@@ -114,7 +113,7 @@ mod tests {
 
     #[test]
     fn transactions_that_are_not_in_memory_are_reported_as_missing() {
-        let mut recent = RecentTxns::new(2);
+        let mut recent = RecentTxns::new(2, usize::MAX);
         assert!(recent.has_all_after(Zxid(3), Zxid(3)), "nothing is missing");
         assert!(
             !recent.has_all_after(Zxid(2), Zxid(3)),
@@ -132,8 +131,8 @@ mod tests {
 
     #[test]
     fn memory_is_bounded() {
-        let mut recent = RecentTxns::new(1_000);
-        let record = Bytes::from(alloc::vec![0; BYTES_MAX / 4]);
+        let mut recent = RecentTxns::new(1_000, 100);
+        let record = Bytes::from(alloc::vec![0; 25]);
         for zxid in 1..=10 {
             recent.push(Zxid(zxid), &record);
         }
@@ -142,7 +141,7 @@ mod tests {
 
     #[test]
     fn nothing_is_kept_with_a_limit_of_zero() {
-        let mut recent = RecentTxns::new(0);
+        let mut recent = RecentTxns::new(0, usize::MAX);
         recent.push(Zxid(1), &Bytes::new());
         assert_eq!(recent.first_zxid(), None);
     }

@@ -50,6 +50,7 @@ use zk_proto::{EventType, SessionId, Zxid};
 
 use crate::auth::AccessPolicy;
 use crate::history::AppliedHistory;
+use crate::history::recent_txns::RecentTxns;
 use crate::history::snapshot_schedule::{SnapshotSchedule, TreeSize};
 use crate::history::voter_rank::VoterRank;
 use crate::replica::watch_table::WatchTable;
@@ -131,6 +132,7 @@ impl Replica {
             recovery_size,
             ..
         } = recovered;
+        let recent = RecentTxns::new(recent_txns, config.limits.unflushed_bytes_max / 4);
         Self {
             fuzzy_range,
             tree_bytes_max: config.limits.tree_bytes_max,
@@ -144,7 +146,7 @@ impl Replica {
             local_tracker: SessionTracker::new(config.tick, now.monotonic),
             conns: ConnectionTable::default(),
             watches: WatchTable::new(tree.hash_key().clone()),
-            history: AppliedHistory::new(last_txn, recent_txns),
+            history: AppliedHistory::new(last_txn, recent),
             snapshot_schedule: SnapshotSchedule::new(&config, recovery_size),
             counters: CoreCounters::default(),
             effects: Vec::new(),

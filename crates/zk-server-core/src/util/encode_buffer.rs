@@ -3,7 +3,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-/// Size of a block. A single encoding that needs more room makes its block larger.
+/// Size of a block. A longer encoding gets an allocation of its own.
 const BLOCK_BYTES: usize = 64 << 10;
 /// A new block is begun if the current one has less room than this.
 const FREE_BYTES_MIN: usize = 4 << 10;
@@ -20,6 +20,10 @@ impl EncodeBuffer {
             self.0.reserve(BLOCK_BYTES);
         }
         encode(&mut self.0);
+        if self.0.len() > BLOCK_BYTES {
+            // The block has grown by doubling, so up to half of it is unused.
+            return Bytes::copy_from_slice(&core::mem::take(&mut self.0));
+        }
         self.0.split().freeze()
     }
 }

@@ -105,7 +105,7 @@ mod tests {
 
     /// The history 3.1 … 3.5, 5.1, 5.2, of which the last four are in memory.
     fn plan_for(peer: Zxid) -> SyncPlan {
-        let mut recent = RecentTxns::new(4);
+        let mut recent = RecentTxns::new(4, usize::MAX);
         let history = (1..=5).map(|counter| zxid(3, counter));
         for txn in history.chain([zxid(5, 1), zxid(5, 2)]) {
             recent.push(txn, &Bytes::new());
@@ -154,7 +154,11 @@ mod tests {
         assert_eq!(plan_for(Zxid::ZERO), SyncPlan::DiffFromLog);
         assert_eq!(plan_for(Zxid(-1)), SyncPlan::Snapshot);
         assert_eq!(
-            choose_plan(log_up_to(zxid(1, 1)), zxid(1, 2), &RecentTxns::new(5)),
+            choose_plan(
+                log_up_to(zxid(1, 1)),
+                zxid(1, 2),
+                &RecentTxns::new(5, usize::MAX)
+            ),
             SyncPlan::DiffFromLog
         );
     }
@@ -175,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_learner_is_never_truncated_to_a_zxid_without_a_transaction() {
-        let recent = RecentTxns::new(5);
+        let recent = RecentTxns::new(5, usize::MAX);
         assert_eq!(
             choose_plan(log_up_to(zxid(2, 1)), zxid(2, 0), &recent),
             SyncPlan::Snapshot
