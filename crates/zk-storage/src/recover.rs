@@ -371,13 +371,9 @@ pub(crate) fn replay_logs(
             });
         }
     }
-    // Everything up to the mark was acknowledged. If there is a newer log than the one in the mark,
-    // Apache's server truncated the history and continued without updating the mark. The mark then
-    // proves nothing.
-    if let Some(mark) = mark
-        && mark.zxid > last
-        && logs.last().is_none_or(|newest| newest.zxid <= mark.log)
-    {
+    // Everything up to the mark was acknowledged. If Apache's server has truncated the history and
+    // continued, it did so in a later epoch, which is beyond the mark.
+    if let Some(mark) = mark.filter(|mark| mark.zxid > last) {
         return Err(RecoverError::LostTxns {
             flushed: mark.zxid,
             last,

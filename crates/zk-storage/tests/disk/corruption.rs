@@ -722,6 +722,15 @@ fn the_mark_reveals_that_the_newest_log_is_lost() {
 }
 
 #[test]
+fn the_mark_reveals_an_old_copy_whose_logs_begin_at_other_zxids() {
+    let disk = intact_disk();
+    disk.put_file(&data_path("log.6"), &encode_log(&[(6, 1)], 512));
+    disk.put_file(&data_path("log.7"), &encode_log(&[(7, 1)], 512));
+    let error = recover_last_zxid(&disk, "").unwrap_err();
+    assert!(matches!(error, RecoverError::LostTxns { .. }), "{error}");
+}
+
+#[test]
 fn an_empty_directory_with_a_mark_is_rejected() {
     let disk = intact_disk();
     for name in ["log.1", "log.6", "snapshot.0", "snapshot.5"] {
