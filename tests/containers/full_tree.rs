@@ -67,6 +67,11 @@ impl SmallEnsemble {
         run_command("docker", &[command, &[&name], arguments].concat(), "")
     }
 
+    fn read_log(&self, id: u8) -> String {
+        let command = format!("docker logs {}-{id} 2>&1 || true", self.0);
+        run_command("sh", &["-c", &command], "")
+    }
+
     async fn connect(&self, id: u8) -> Client {
         let format = "--format={{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
         let address = self.docker(&["inspect", format], id, &[]);
@@ -79,6 +84,9 @@ impl SmallEnsemble {
 impl Drop for SmallEnsemble {
     fn drop(&mut self) {
         for id in 1..=3 {
+            if std::thread::panicking() {
+                eprintln!("server {id}:\n{}", self.read_log(id));
+            }
             run_cleanup_command(
                 "docker",
                 &["rm", "--force", "--volumes", &format!("{}-{id}", self.0)],
@@ -153,10 +161,7 @@ async fn small_servers_survive_each_leak() {
         ensemble.docker(&["stop"], 3, &[]);
         ensemble.docker(&["update", "--memory=24m", "--memory-swap=24m"], 3, &[]);
         ensemble.docker(&["start"], 3, &[]);
-        let read_log = format!("docker logs {}-3 2>&1", ensemble.0);
-        let is_reported = async || {
-            run_command("sh", &["-c", &read_log], "").contains("may not fit into the memory")
-        };
+        let is_reported = async || ensemble.read_log(3).contains("may not fit into the memory");
         wait_until("the start reports the lack of memory", is_reported).await;
     }
 }

@@ -5,6 +5,9 @@ use alloc::collections::VecDeque;
 use bytes::Bytes;
 use zk_proto::Zxid;
 
+/// The limit that applies instead of the others while the oldest transaction is not flushed.
+const UNFLUSHED_BYTES_MAX: usize = 16 << 20;
+
 /// The last part of the history without a gap, up to the last applied transaction.
 #[derive(Debug, Clone)]
 pub(crate) struct RecentTxns {
@@ -12,7 +15,7 @@ pub(crate) struct RecentTxns {
     txns_max: usize,
     bytes: usize,
     bytes_max: usize,
-    /// Learners cannot receive later transactions from the log, so `txns_max` does not drop them.
+    /// Learners cannot receive later transactions from the log, so they stay longer.
     pub(crate) flushed_zxid: Option<Zxid>,
 }
 
@@ -43,10 +46,12 @@ impl RecentTxns {
     }
 
     fn is_too_long(&self) -> bool {
-        let is_first_flushed =
-            self.flushed_zxid.is_none() || self.first_zxid() <= self.flushed_zxid;
-        self.txns.len() > self.txns_max && is_first_flushed
-            || self.bytes > self.bytes_max && self.txns.len() > 1
+        let exceeds = |bytes_max| self.bytes > bytes_max && self.txns.len() > 1;
+        if self.flushed_zxid.is_none() || self.first_zxid() <= self.flushed_zxid {
+            self.txns.len() > self.txns_max || exceeds(self.bytes_max)
+        } else {
+            exceeds(UNFLUSHED_BYTES_MAX)
+        }
     }
 
     /// Forgets everything, because the history has been replaced.
@@ -137,6 +142,9 @@ mod tests {
             recent.push(Zxid(zxid), &record);
         }
         assert_eq!(zxids(&recent, 0), [7, 8, 9, 10]);
+        recent.flushed_zxid = Some(Zxid(6));
+        recent.push(Zxid(11), &record);
+        assert_eq!(recent.first_zxid(), Some(Zxid(7)), "the log lacks it");
     }
 
     #[test]
