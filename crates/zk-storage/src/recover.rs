@@ -371,8 +371,8 @@ pub(crate) fn replay_logs(
             });
         }
     }
-    // Everything up to the mark was acknowledged. If Apache's server has truncated the history and
-    // continued, it did so in a later epoch, which is beyond the mark.
+    // Everything up to the mark was acknowledged. Apache's server can truncate the history, but
+    // then reaches the mark again with its leader's transactions.
     if let Some(mark) = mark.filter(|mark| mark.zxid > last) {
         return Err(RecoverError::LostTxns {
             flushed: mark.zxid,

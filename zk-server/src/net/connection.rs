@@ -53,6 +53,8 @@ use crate::stats::{LatencyClass, to_millis};
 
 /// Size of a read, unless the rest of a long frame is expected.
 const READ_BUFFER_BYTES: usize = 16 * 1024;
+/// The buffer of a long frame grows by this factor at most, and so reaches 1 MiB in two steps.
+const RESERVED_PER_RECEIVED_BYTE: usize = 7;
 /// Number of bytes that a connection writes before other tasks run.
 const WRITE_BYTES_PER_YIELD: usize = 128 * 1024;
 /// Maximum number of buffers in one write.
@@ -803,10 +805,8 @@ impl ConnectionTask {
             self.input.reserve(READ_BUFFER_BYTES);
         } else if received == self.input.capacity() {
             let missing = frame_bytes.saturating_sub(received);
-            reserve_exact(
-                &mut self.input,
-                missing.min(7 * received).max(READ_BUFFER_BYTES),
-            );
+            let room = missing.min(received * RESERVED_PER_RECEIVED_BYTE);
+            reserve_exact(&mut self.input, room.max(READ_BUFFER_BYTES));
         }
     }
 

@@ -519,8 +519,11 @@ async fn read_more(
     traffic: &LinkTraffic,
 ) -> Result<(), QuorumLinkError> {
     if input.capacity() - input.len() < READ_SPACE_BYTES_MIN {
-        // The buffer ends with a long packet, and never grows again before that.
-        let room = missing_data_bytes(input) + 2 * READ_SPACE_BYTES_MIN;
+        let room = match missing_data_bytes(input) {
+            // The ids after the data have an unknown length.
+            0 => input.len(),
+            missing => missing + 2 * READ_SPACE_BYTES_MIN,
+        };
         reserve_exact(input, room.max(READ_BUFFER_BYTES));
     }
     let _reading = traffic.begin_read();
