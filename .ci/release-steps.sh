@@ -179,7 +179,7 @@ check_old_versions() {
 # Each of these commands needs a build with its own set of features.
 check_features() {
     cargo test --locked --quiet --package zk-client --features srv --lib srv::
-    cargo test --locked --quiet --doc --package zk-testkit --features container container::
+    cargo test --locked --quiet --doc --package zk-testkit --no-default-features --features container container::
 }
 
 check_fuzz_targets() {
