@@ -53,7 +53,7 @@ use crate::stats::{LatencyClass, to_millis};
 
 /// Size of a read, unless the rest of a long frame is expected.
 const READ_BUFFER_BYTES: usize = 16 * 1024;
-/// The buffer of a long frame grows by this factor at most, and so reaches 1 MiB in two steps.
+/// The buffer of a long frame grows to at most 8 times its size, so it reaches 1 MiB in two steps.
 const RESERVED_PER_RECEIVED_BYTE: usize = 7;
 /// Number of bytes that a connection writes before other tasks run.
 const WRITE_BYTES_PER_YIELD: usize = 128 * 1024;
