@@ -2,9 +2,10 @@
 //! Meanwhile the tests kill, pause and disconnect them.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use zk_client::Client;
 use zk_recipes::{ConfigStore, Queue};
 use zk_testkit::container::Container;
@@ -47,6 +48,8 @@ async fn no_item_of_a_queue_is_lost_when_its_consumers_fail() {
 
     // The time for all items depends on the disk, so only the time for the next one has a limit.
     while !taken.is_superset(&items) {
+        // Without a pause, reading the logs would use more CPU than the ensemble.
+        sleep(Duration::from_secs(2)).await;
         wait_until("the consumers take another item", async || {
             printed_lines(&consumers).await.len() > taken.len()
         })
