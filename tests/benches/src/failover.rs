@@ -7,12 +7,16 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use zk_proto::Request;
 use zk_testkit::raw::{RawClient, set_data};
-use zk_tests::{Ensemble, FAILURE_DURATION_MIN, ServerKind};
+use zk_tests::{Ensemble, ServerKind};
 
 use crate::deployment::{Deployment, JAVA_OPTIONS_FOR_MEMORY, SESSION_AND_START_TIMEOUT};
 use crate::packet_filter::PacketFilter;
 use crate::results::{BenchmarkResults, percentile, to_millis};
 use crate::{BenchOptions, etcd};
+
+/// Keeps the trials independent. Our servers double their timeout if a failover follows another one
+/// within 4 s, and a paused leader counts that time from its return (ADR 25).
+const SECONDS_BETWEEN_TRIALS: u64 = 5;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Product {
@@ -60,14 +64,11 @@ fn measure_faults(
         for _ in 0..options.scale_count(3) {
             // The member that has returned may cause another election.
             product.wait_for_leader(&mut ensemble)?;
-            thread::sleep(options.scale_seconds(2));
+            thread::sleep(options.scale_seconds(SECONDS_BETWEEN_TRIALS));
             let leader = product.wait_for_leader(&mut ensemble)?;
             let follower = ensemble.other_sids(leader).pop().context("no follower")?;
             let failed_at = fault.begin(&mut ensemble, &filter, leader)?;
             gaps.push(product.wait_for_write(ensemble.address(follower), failed_at)?);
-            if !options.quick {
-                thread::sleep(FAILURE_DURATION_MIN.saturating_sub(failed_at.elapsed()));
-            }
             fault.end(&mut ensemble, &filter, leader)?;
         }
         results.print_progress(&format!("{fault:?}: {gaps:.1?}"));
