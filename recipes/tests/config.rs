@@ -438,12 +438,15 @@ async fn revisions_and_staged_values_are_as_protected_as_the_value() {
         assert_eq!(write.kind(), ErrorKind::NoAuth, "{path}");
     }
 
-    // Without ADMIN, the publisher cannot read the hash in the ACL.
+    // Without ADMIN, the publisher cannot read the hash in the ACL, but knows its own login.
     let perms = Perms::READ | Perms::WRITE | Perms::CREATE | Perms::DELETE;
     zk.set_acl("/c", only_app(perms)).await.unwrap();
-    let error = store.publish(&4).await.unwrap_err();
-    assert!(error.to_string().contains("ADMIN"), "{error}");
-    assert_eq!(store.get().await.unwrap(), Some(1));
+    store.publish(&4).await.unwrap();
+    store.stage(&5, 0.5).await.unwrap();
+    for path in ["/c/history/v-0000000001", "/c/staged"] {
+        zk.get(path).await.unwrap();
+        unauthenticated.get(path).await.unwrap_err();
+    }
     store.withdraw().await.unwrap();
 }
 

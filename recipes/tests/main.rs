@@ -17,6 +17,7 @@ mod mutex;
 mod queue;
 mod quota;
 mod retry;
+mod rights;
 mod tasks;
 mod threads;
 mod value;

@@ -11,7 +11,7 @@ use crate::cache::wait_for_condition;
 use crate::common::{or_timeout, start_with_client, start_with_proxied_clients};
 
 /// Returns the warnings of this thread during `work`.
-async fn record_warnings(work: impl Future<Output = ()>) -> String {
+pub(crate) async fn record_warnings(work: impl Future<Output = ()>) -> String {
     let file = tempfile::NamedTempFile::new().unwrap();
     // If only one dispatcher exists, a thread without it disables log lines for all threads.
     let _second = tracing::Dispatch::new(NoSubscriber::new());

@@ -20,6 +20,7 @@ mod network;
 mod outages;
 mod reads;
 mod recipe;
+mod rights;
 mod rules;
 mod run;
 mod servers;
@@ -60,6 +61,8 @@ const RULES: &[(&str, Rule)] = &[
     ("start", outages::a_recipe_starts_without_a_server),
     ("stale", outages::reads_work_on_a_read_only_server),
     ("tenant", situations::run_as_tenant),
+    ("rights", rights::a_recipe_needs_few_rights),
+    ("marker", rights::lose_each_reply_with_few_rights),
     ("chroot", situations::run_in_chroot),
     ("path", situations::pass_hostile_paths),
     ("name", situations::pass_hostile_names),

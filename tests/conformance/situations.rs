@@ -52,26 +52,12 @@ fn inject_at_each_request(
             if let Fault::LateReply = fault {
                 run.actors.subject.zk = run.client.with_timeout(REPLY_DELAY * 2 / 3);
             }
-            run.steps(&[Prepare]).await?;
-            run.network.state().fault = Some((fault, request));
-            for &step in CYCLE {
-                match run.steps(&[step]).await {
-                    Err(error) if step != Check && recipe_error(&error).is_some_and(is_allowed) => {
-                        recover(&mut run)
-                            .await
-                            .context(format!("after {error:#}"))?;
-                        break;
-                    }
-                    result => result?,
-                }
-            }
-            let has_occurred = run.network.state().fault.take().is_none();
+            let has_occurred = run_cycle_with_fault(&mut run, (fault, request), is_allowed).await?;
             let moved = run.network.state().move_duration;
             ensure!(
                 moved < Some(Duration::from_secs(2)),
                 "the move takes {moved:?}"
             );
-            run.check_no_ephemerals()?;
             run.check_no_watches().await?;
             Ok(has_occurred)
         });
@@ -80,6 +66,27 @@ fn inject_at_each_request(
         }
     }
     Ok(Passed)
+}
+
+/// Injects the fault after this number of requests. Returns whether the cycle had that many.
+pub(super) async fn run_cycle_with_fault(
+    run: &mut TestRun,
+    fault: (Fault, usize),
+    is_allowed: impl Fn(&Error) -> bool,
+) -> Result<bool> {
+    run.steps(&[Prepare]).await?;
+    run.network.state().fault = Some(fault);
+    for &step in CYCLE {
+        match run.steps(&[step]).await {
+            Err(error) if step != Check && recipe_error(&error).is_some_and(&is_allowed) => {
+                recover(run).await.context(format!("after {error:#}"))?;
+                break;
+            }
+            result => result?,
+        }
+    }
+    run.check_no_ephemerals()?;
+    Ok(run.network.state().fault.take().is_none())
 }
 
 /// Each await has two points: the future begins to wait, and it is woken but not yet polled.

@@ -63,7 +63,7 @@ pub(super) fn derived_znodes_follow_the_path(cell: &mut TableCell) -> Result<Ver
 }
 
 /// Whether the znode is an item, or has a name that the caller has chosen for it.
-fn is_callers_znode(path: &str) -> bool {
+pub(super) fn is_callers_znode(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap();
     let is_item = name.starts_with("queue-") || name.starts_with("entry-");
     let chosen = [

@@ -89,8 +89,8 @@ pub struct ClientConfig {
     /// off for ClickHouse Keeper, which refuses such a handshake. Default: `true`.
     pub extensions: bool,
     /// Where the session keeps its markers: the ephemeral znodes with which it finds out the
-    /// outcome of a write. The path is relative to the root of each handle. The client must be
-    /// allowed to create the directory, or to create and delete znodes in it. Default:
+    /// outcome of a write. The path is relative to the root of each handle. If the ACLs refuse this
+    /// directory, the client looks for one above the znodes that it writes. Default:
     /// `/.zk-markers`.
     pub marker_directory: String,
     /// Identities to prove on every connection. Default: none.

@@ -92,6 +92,7 @@ mod error;
 mod handle;
 #[doc(hidden)]
 pub mod layout;
+mod logged_warnings;
 mod metrics;
 mod net;
 pub mod ops;

@@ -1,8 +1,10 @@
 //! Where markers are, and which clients can use them.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-use zk_client::{Acl, Client, Credentials, Handle, Id, Outcome, Perms, Result};
-use zk_testkit::{TestServer, client_builder};
+use zk_client::{Acl, Client, Credentials, ErrorKind, Handle, Id, OpCode, Outcome, Perms, Result};
+use zk_testkit::{FaultProxy, TestServer, client_builder};
+
+use crate::fake::assert_error;
 
 fn only_for_creator() -> [Acl; 1] {
     [Acl::new(Perms::ALL, Id::new("auth", ""))]
@@ -21,26 +23,71 @@ async fn write_once(zk: &Handle) -> Result<()> {
     zk.txn().set("/app", "").commit_once().await.map(drop)
 }
 
+/// The client has all rights in `/app`, and may only read the root.
+async fn start_with_restricted_root() -> (TestServer, FaultProxy, Client) {
+    let server = TestServer::start().await.unwrap();
+    let proxy = server.proxy().await.unwrap();
+    let zk = connect_as(proxy.connect_string(), "app:secret").await;
+    zk.ensure("/app").await.unwrap();
+    let read_only = Acl::new(Perms::READ, Id::anyone());
+    zk.set_acl("/", [read_only]).await.unwrap();
+    (server, proxy, zk)
+}
+
 #[tokio::test]
-async fn a_refused_marker_is_an_error_that_names_the_setting() {
+async fn a_refused_marker_moves_to_the_highest_directory_that_accepts_it() {
+    let (_server, proxy, zk) = start_with_restricted_root().await;
+    zk.ensure("/app/orders/jobs").await.unwrap();
+    let _fault = proxy.drop_reply(OpCode::MULTI);
+    let put = zk.txn().create("/app/orders/jobs/1", "");
+    put.commit_once().await.unwrap();
+    let markers = zk.children("/app/.zk-markers").await.unwrap();
+    assert_eq!(markers.names.len(), 1);
+}
+
+#[tokio::test]
+async fn a_write_without_a_marker_is_sent_once_and_costs_one_transaction() {
+    let (_server, proxy, zk) = start_with_restricted_root().await;
+    let _fault = proxy.drop_reply(OpCode::MULTI);
+    let error = write_once(&zk).await.unwrap_err();
+    assert_error(&error, &ErrorKind::ConnectionLoss, Outcome::Unknown);
+    let before = zk.get("/app").await.unwrap().stat;
+    write_once(&zk).await.unwrap();
+    let after = zk.get("/app").await.unwrap().stat;
+    assert_eq!(after.version, 2);
+    assert_eq!(after.mzxid.0, before.mzxid.0 + 1);
+    assert_eq!(after.num_children, 0);
+}
+
+#[tokio::test]
+async fn the_setting_gives_markers_a_place_that_the_client_would_not_choose() {
+    let (_server, proxy, _zk) = start_with_restricted_root().await;
+    let builder = client_builder().servers(proxy.connect_string());
+    let tenant = builder.marker_directory("/app/.zk-markers").connect();
+    let _fault = proxy.drop_reply(OpCode::MULTI);
+    write_once(&tenant.await.unwrap()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_fixed_name_without_a_marker_has_one_owner_after_lost_replies() {
+    let (_server, proxy, zk) = start_with_restricted_root().await;
+    write_once(&zk).await.unwrap();
+    let _faults = [(); 2].map(|()| proxy.drop_reply(OpCode::CREATE2));
+    let create = || zk.create("/app/member", "").ephemeral().owned().submit();
+    let (first, second) = tokio::join!(create(), create());
+    let error = second.unwrap_err();
+    assert_error(&error, &ErrorKind::NodeExists, Outcome::NotApplied);
+    first.unwrap().release().await.unwrap();
+    assert_eq!(zk.exists("/app/member").await, Ok(None));
+}
+
+#[tokio::test]
+async fn a_default_acl_may_exclude_the_client_itself() {
     let server = TestServer::start().await.unwrap();
     let zk = server.client().await.unwrap();
     zk.ensure("/app").await.unwrap();
-    zk.set_acl("/", [Acl::new(Perms::READ, Id::anyone())])
-        .await
-        .unwrap();
-    let create = zk.create("/app/member", "").ephemeral().owned();
-    for error in [
-        write_once(&zk).await.unwrap_err(),
-        create.await.unwrap_err(),
-    ] {
-        assert!(error.to_string().contains("marker_directory"), "{error}");
-        assert_eq!(error.outcome(), Outcome::NotApplied);
-    }
-
-    let builder = client_builder().servers(server.connect_string());
-    let tenant = builder.marker_directory("/app/.zk-markers").connect();
-    write_once(&tenant.await.unwrap()).await.unwrap();
+    let only_consumer = Acl::new(Perms::ALL, Id::new("digest", "consumer:hash"));
+    write_once(&zk.with_acl([only_consumer])).await.unwrap();
 }
 
 #[tokio::test]
@@ -119,4 +166,13 @@ async fn tenants_without_admin_share_the_directory_through_their_default_acl() {
     for tenant in [&one, &two] {
         write_once(&tenant.with_acl(acl.clone())).await.unwrap();
     }
+    assert_eq!(admin.children("/.zk-markers").await.unwrap().names.len(), 2);
+
+    // Without that ACL, the second tenant gets a directory of its own.
+    admin.delete_all("/.zk-markers").await.unwrap();
+    for tenant in [&one, &two] {
+        write_once(tenant).await.unwrap();
+    }
+    let own = format!("/.zk-markers-{:x}", two.session().id().0);
+    assert_eq!(two.children(own).await.unwrap().names.len(), 1);
 }

@@ -48,7 +48,7 @@ pub(crate) struct GlobalOptions {
     /// Authenticate with the identities in this file, one SCHEME:AUTH per line
     #[arg(long, global = true, env = "ZK_AUTH_FILE", value_name = "FILE")]
     pub(crate) auth_file: Option<PathBuf>,
-    /// Where recipes keep their markers, if you may not create /.zk-markers
+    /// Where recipes try first to keep their markers, instead of /.zk-markers
     #[arg(long, global = true, env = "ZK_MARKER_DIRECTORY", value_name = "PATH")]
     pub(crate) marker_directory: Option<String>,
     /// The result of [`Self::logins`]. The file may be a pipe, which zk can read only once.

@@ -21,6 +21,7 @@
 
 use std::time::Duration;
 
+use zk_client::ops::AclRule;
 use zk_client::{ErrorKind, Handle, OwnedNode, WatchEvent, Zxid};
 
 use crate::core::arguments::{check_path, invalid_argument};
@@ -80,6 +81,8 @@ impl DoubleBarrier {
         members: usize,
         options: LockOptions,
     ) -> Self {
+        let path = path.into();
+        let zk = &zk.for_recipe(&path, AclRule::Directory);
         let lock_queue = LockQueue::new(zk, path, options).for_resource(Resource::Membership);
         Self {
             lock_queue,
@@ -147,7 +150,7 @@ impl DoubleBarrier {
 
             let members = list_members(zk, directory).await?;
             if members.len() >= self.members {
-                let zk = zk.with_acl_of(directory).await?;
+                let zk = zk.with_derived_acl().await?;
                 return match zk.create(&*ready, "").await {
                     Ok(_) => Ok(Attempt::Done(true)),
                     Err(error) if error.kind() == ErrorKind::NodeExists => Ok(Attempt::Done(true)),

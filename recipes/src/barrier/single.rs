@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use tracing::warn;
 use zk_client::layout::KEEP_NODE;
 use zk_client::{ErrorKind, Handle};
 
@@ -52,12 +53,19 @@ impl Barrier {
     /// server refuses a request permanently.
     pub async fn set(&self) -> Result<()> {
         self.zk.sync(&*self.path).await?;
-        let path = match self.zk.exists(&*self.path).await? {
-            // A parent of other znodes may be a container, which the servers would delete.
-            Some(stat) if stat.cversion != 0 => &child_path(&self.path, KEEP_NODE),
-            _ => &self.path,
-        };
-        Ok(self.zk.until_answered().ensure(path).await?)
+        let zk = self.zk.until_answered();
+        let stat = self.zk.exists(&*self.path).await?;
+        if stat.is_none_or(|stat| stat.cversion == 0) {
+            return Ok(zk.ensure(&self.path).await?);
+        }
+        // A parent of other znodes may be a container, which the servers would delete.
+        match zk.ensure(child_path(&self.path, KEEP_NODE)).await {
+            Err(error) if error.kind() == ErrorKind::NoAuth => {
+                warn!(%error, "if the barrier is a container, the servers can remove it");
+                Ok(zk.ensure(&self.path).await?)
+            }
+            kept => Ok(kept?),
+        }
     }
 
     /// Removes the barrier, so that all clients continue. If there is no barrier, this is not an

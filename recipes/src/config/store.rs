@@ -4,12 +4,16 @@
 //! begins again after such a conflict. So the value, its revision and the end of a rollout change
 //! together, without a lock. The transaction applies exactly once, because a repeated write could
 //! replace the later value of another publisher.
+//!
+//! The version of the staged znode starts at zero in each rollout. So each transaction that ends a
+//! rollout also writes the value, whose version shows a promotion that its rollout is over.
 
 use std::marker::PhantomData;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use tracing::warn;
+use zk_client::ops::{AclRule, has_all_readers};
 use zk_client::{Codec, CodecError, ErrorKind, Handle, Json, Node, Txn};
 
 use super::staged::StagedValue;
@@ -29,9 +33,9 @@ const INLINE_REVISION_BYTES_MAX: usize = 16 << 10;
 /// Publishes values of type `T` and keeps their history. A [`Config`](crate::Config) follows these
 /// values.
 ///
-/// A publisher needs the permissions READ, WRITE, CREATE and DELETE on the path and below it.
-/// Revisions and the staged value give nobody more than the ACL of the path does. If that ACL has
-/// `digest` entries, the publisher needs ADMIN to copy it.
+/// A publisher needs the permissions READ and WRITE on the path. Revisions and rollouts also need
+/// CREATE and DELETE. A publisher that cannot use the history publishes without a revision, and
+/// logs a warning. Revisions and the staged value have no more readers than the path.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -96,7 +100,7 @@ impl<T, C> ConfigStore<T, C> {
     pub fn with_codec(zk: &Handle, path: impl Into<String>, codec: C) -> Self {
         let path = path.into();
         Self {
-            zk: zk.retrying().with_acl_source(&path),
+            zk: zk.retrying().for_recipe(&path, AclRule::Records),
             path,
             codec,
             value: PhantomData,
@@ -185,8 +189,10 @@ impl<T, C> ConfigStore<T, C> {
     /// [`withdraw`](Self::withdraw) ends the rollout.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) if the share is not between 0 and
-    /// 1. Otherwise as [`publish`](Self::publish).
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) if the share is not between 0
+    /// and 1. [`ErrorKind::NoAuth`] if the value would not reach all readers of the path, because
+    /// the client [cannot copy its ACL](Handle::with_acl_of). Otherwise as
+    /// [`publish`](Self::publish).
     pub async fn stage(&self, value: &T, share: f64) -> Result<()>
     where
         C: Codec<T>,
@@ -196,14 +202,7 @@ impl<T, C> ConfigStore<T, C> {
         check_not_empty(&data)?;
         let data = StagedValue { share, data }.encode()?;
         loop {
-            let txn = if self.is_staged().await? {
-                self.zk.txn().set(self.staged_path(), data.clone())
-            } else {
-                // `withdraw` needs the history, and could not create it on a full quota.
-                self.ensure_history().await?;
-                let zk = self.zk.with_derived_acl().await?;
-                zk.txn().create(self.staged_path(), data.clone())
-            };
+            let txn = self.prepare_stage(&data).await?;
             let is_written = try_commit(txn).await?;
             if is_written {
                 return Ok(());
@@ -219,23 +218,14 @@ impl<T, C> ConfigStore<T, C> {
     pub async fn promote(&self) -> Result<()> {
         loop {
             self.sync().await?;
-            // Read the history first: its version must not belong to a later rollout.
-            let history = self.zk.exists(self.history_path()).await?;
+            // Read the value first: its version must not belong to a later rollout.
+            let current = self.zk.get(&*self.path).await?.stat;
             let node = self.zk.get(self.staged_path()).await?;
             let staged = StagedValue::decode(&node.data)?;
-            let Some(history) = history else {
-                self.ensure_history().await?;
-                continue;
-            };
 
-            let txn = self
-                .zk
-                .txn()
-                .check(self.history_path(), Some(history.version))
-                .check(self.staged_path(), Some(node.stat.version));
-            let data = &staged.data;
-            let txn = self.end_rollout(txn).await?;
-            let is_published = self.try_publish(txn, data).await?;
+            let delete = self.zk.delete(self.staged_path());
+            let txn = self.zk.txn().op(delete.version(node.stat.version));
+            let is_published = self.try_publish(txn, &staged.data, current.version).await?;
             if is_published {
                 return Ok(());
             }
@@ -249,7 +239,7 @@ impl<T, C> ConfigStore<T, C> {
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
     pub async fn withdraw(&self) -> Result<()> {
         while self.is_staged().await? {
-            let txn = self.end_rollout(self.zk.txn()).await?;
+            let txn = self.prepare_withdrawal().await?;
             let is_withdrawn = try_commit(txn).await?;
             if is_withdrawn {
                 break;
@@ -263,23 +253,77 @@ impl<T, C> ConfigStore<T, C> {
         loop {
             let mut txn = self.zk.txn();
             if self.is_staged().await? {
-                txn = self.end_rollout(txn).await?;
+                txn = txn.delete(self.staged_path());
             }
-            let is_published = self.try_publish(txn, data).await?;
+            let Some(current) = self.zk.exists(&*self.path).await? else {
+                self.zk.ensure(&*self.path).await?;
+                continue;
+            };
+            let is_published = self.try_publish(txn, data, current.version).await?;
             if is_published {
                 return Ok(());
             }
         }
     }
 
-    /// Commits `txn` together with the value. Returns `false` if the caller must try again.
-    async fn try_publish(&self, mut txn: Txn, data: &[u8]) -> Result<bool> {
-        let current = self.zk.exists(&*self.path).await?;
-        let revisions = self.complete_history().await?;
-        let Some((current, revisions)) = current.zip(revisions) else {
+    /// Returns the transaction that writes the staged znode for all readers of the value.
+    async fn prepare_stage(&self, data: &Bytes) -> Result<Txn> {
+        self.sync().await?;
+        self.zk.ensure(&*self.path).await?;
+        let staged = self.zk.get_acl(self.staged_path()).into_future();
+        let mut txn = self.zk.txn();
+        if let Some((staged_acl, _)) = staged.optional().await? {
+            let (acl, _) = self.zk.get_acl(&*self.path).await?;
+            if has_all_readers(&staged_acl, &acl) {
+                return Ok(txn.set(self.staged_path(), data));
+            }
+            // The value has got another reader since the rollout began.
+            txn = self.prepare_withdrawal().await?;
+        }
+        let copy = self.zk.with_acl_of(&self.path).await?;
+        Ok(txn.op(copy.create(self.staged_path(), data)))
+    }
+
+    /// Returns the transaction that deletes the staged znode, and writes the same value again.
+    async fn prepare_withdrawal(&self) -> Result<Txn> {
+        let txn = self.zk.txn().delete(self.staged_path());
+        let Some(current) = self.zk.get(&*self.path).optional().await? else {
+            return Ok(txn);
+        };
+        // After the write, the zxid of the value no longer identifies an empty revision.
+        if current.data.len() > INLINE_REVISION_BYTES_MAX
+            && let Err(error) = self.complete_history().await
+        {
+            warn!(path = self.path, %error, "the newest revision may stay empty");
+        }
+        let rewrite = self.zk.set(&*self.path, current.data);
+        Ok(txn.op(rewrite.version(current.stat.version)))
+    }
+
+    /// Commits `txn` together with the value, if the value still has this version. Returns `false`
+    /// if the caller must try again.
+    async fn try_publish(&self, txn: Txn, data: &[u8], version: i32) -> Result<bool> {
+        let txn = txn.op(self.zk.set(&*self.path, data).version(version));
+        let refusal = match self.try_commit_with_revision(txn.clone(), data).await {
+            Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => error,
+            result => return result,
+        };
+        let is_published = try_commit(txn).await?;
+        if is_published {
+            warn!(
+                path = self.path,
+                error = %refusal,
+                "published without a revision; let the publisher create and delete in the history"
+            );
+        }
+        Ok(is_published)
+    }
+
+    async fn try_commit_with_revision(&self, mut txn: Txn, data: &[u8]) -> Result<bool> {
+        let Some(revisions) = self.complete_history().await? else {
             // This persistent child also keeps the servers from deleting a path that is a
             // container.
-            self.ensure_history().await?;
+            self.zk.ensure(self.history_path()).await?;
             return Ok(false);
         };
 
@@ -287,7 +331,6 @@ impl<T, C> ConfigStore<T, C> {
         let prefix = child_path(&self.history_path(), REVISION_PREFIX);
         let zk = self.zk.with_derived_acl().await?;
         let revision = zk.create(prefix, if is_inline { data } else { &[] });
-        txn = txn.op(self.zk.set(&*self.path, data).version(current.version));
         let excess = revisions.len().saturating_sub(REVISIONS_MAX - 1);
         for number in revisions.into_iter().take(excess.min(REVISIONS_MAX)) {
             txn = txn.delete(self.revision_path(number));
@@ -352,24 +395,6 @@ impl<T, C> ConfigStore<T, C> {
     fn revision_number(&self, name: &str) -> Option<i32> {
         let number = name.strip_prefix(REVISION_PREFIX)?.parse().ok()?;
         self.revision_path(number).ends_with(name).then_some(number)
-    }
-
-    /// Adds the deletion of the staged value. The version of the staged znode starts at zero in
-    /// each rollout, so the version of the history counts the rollouts that have ended.
-    async fn end_rollout(&self, txn: Txn) -> Result<Txn> {
-        let txn = txn.delete(self.staged_path());
-        // The history is missing if another process has staged the value.
-        match self.ensure_history().await {
-            // A promotion cannot create the history either, so none is under way.
-            Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => return Ok(txn),
-            ensured => ensured?,
-        }
-        let history = self.zk.get(self.history_path()).await?;
-        Ok(txn.set(self.history_path(), history.data))
-    }
-
-    async fn ensure_history(&self) -> Result<()> {
-        Ok(self.zk.ensure(self.history_path()).await?)
     }
 
     async fn is_staged(&self) -> Result<bool> {

@@ -24,6 +24,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::task::coop::consume_budget;
 use tracing::warn;
+use zk_client::ops::AclRule;
 use zk_client::{Codec, ErrorKind, Handle, Json};
 use zk_proto::path::parent_of;
 
@@ -76,7 +77,7 @@ impl<P> Registry<P> {
     pub fn new(zk: &Handle, base: impl Into<String>) -> Self {
         let base = base.into();
         Self {
-            zk: zk.with_acl_source(&base),
+            zk: zk.for_recipe(&base, AclRule::Directory),
             base,
             payload: PhantomData,
         }
@@ -132,7 +133,8 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
     ///
     /// # Errors
     /// As [`register`](Self::register), or [`Error::Client`](crate::Error::Client) if a server
-    /// refuses a request. The outcome is unknown only if the session has ended.
+    /// refuses a request. The outcome can be unknown as with
+    /// [`Txn::commit_once`](zk_client::Txn::commit_once).
     pub async fn publish(&self, instance: ServiceInstance<P>) -> Result<()> {
         let path = self.instance_path(&instance.name, &instance.id)?;
         let json = encode_instance(instance, ServiceType::Static)?;
@@ -142,8 +144,9 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
             let writes = match zk.exists(&path).await? {
                 None => txn.create(&path, &json),
                 Some(stat) if stat.ephemeral_owner != 0 => {
-                    let zk = zk.with_acl_of(&path).await?;
-                    zk.txn().delete(&path).create(&path, &json)
+                    let instance = zk.for_recipe(&path, AclRule::Directory);
+                    let derived = instance.with_derived_acl().await?;
+                    txn.delete(&path).op(derived.create(&path, &json))
                 }
                 // A new znode would have version zero, and accept a late `update` with old data.
                 Some(stat) => txn.op(zk.set(&path, &json).version(stat.version)),

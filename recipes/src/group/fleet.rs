@@ -21,7 +21,7 @@ use futures::{StreamExt, stream};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
-use zk_client::ops::ValueNode;
+use zk_client::ops::{AclRule, ValueNode};
 use zk_client::{ErrorKind, Handle, IntoData};
 
 use super::PersistentNode;
@@ -87,7 +87,7 @@ impl Fleet {
     pub fn with_options(zk: &Handle, path: impl Into<String>, options: FleetOptions) -> Self {
         let path = path.into();
         Self {
-            zk: zk.with_acl_source(&path),
+            zk: zk.for_recipe(&path, AclRule::Directory),
             path,
             options,
         }
@@ -240,7 +240,7 @@ impl Agent {
             node.stat().czxid.0,
             self.id
         );
-        let log = ValueNode::new(node.session().until_answered(), self.exit_log_path);
+        let log = ValueNode::new(&node.session().until_answered(), self.exit_log_path);
         let add_line = log.update(|log| {
             let old_lines: &[u8] = log.map_or(&[], |log| &log.data);
             Result::<_>::Ok((Some(prepend_exit_line(&line, old_lines)), ()))

@@ -15,6 +15,7 @@ use futures::future::{select_all, try_join_all};
 use serde::{Deserialize, Serialize};
 use tracing::Instrument;
 use zk_client::layout::MANY_PERMITS_PREFIX;
+use zk_client::ops::AclRule;
 use zk_client::{Handle, OneShot, OwnedNode};
 
 use crate::core::arguments::{check_path, invalid_argument};
@@ -103,7 +104,7 @@ impl Semaphore {
         options: LockOptions,
     ) -> Self {
         let path = path.into();
-        let zk = &zk.with_acl_source(&path);
+        let zk = &zk.for_recipe(&path, AclRule::Directory);
         let (queue, leases) = match options.layout {
             Layout::Kazoo => (format!("{path}-__lock__"), path.clone()),
             _ => (child_path(&path, "locks"), child_path(&path, "leases")),

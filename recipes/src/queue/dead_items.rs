@@ -4,13 +4,18 @@
 //! request, so the consumer copies it first and deletes it afterwards. If the consumer stops in
 //! between, the next consumer finds the copy and finishes the move.
 
+use bytes::Bytes;
+use rand::RngExt;
 use tracing::warn;
-use zk_client::{ErrorKind, Handle, Node};
+use zk_client::ops::AclRule;
+use zk_client::{Acl, ErrorKind, Handle, Node};
 
-use super::item_node::{ExpectedNode, commit_if_present, item_txn, moved_item_acl};
+use super::item_node::{ExpectedNode, commit_if_present, item_txn};
 use super::shard::{BATCH_BYTES_MAX, QueueShard};
-use crate::error::Result;
+use crate::core::attempts::RetryExt;
+use crate::error::{Result, is_applied};
 use crate::layout::child_path;
+use crate::simulation::rng;
 
 impl QueueShard {
     pub(super) async fn move_to_dead_items(
@@ -19,12 +24,11 @@ impl QueueShard {
         name: &str,
         item: Node,
     ) -> Result<()> {
-        let directory = self.path_in(&self.locate_dead_items(zk).await?);
-        zk.ensure(&directory).await?;
+        let directory = self.ensure_dead_items(zk).await?;
         let copy = choose_copy(zk, &directory, name, &item).await?;
 
         let path = self.item_path(name);
-        let acl = moved_item_acl(zk, &path).await?;
+        let acl = zk.read_acl_for_move(&path).await?;
         let create = zk.create(&copy.path, item.data.clone()).acl(acl);
         warn!(path, "moving the item to {}", copy.path);
         let mut txn = item_txn(zk).op(zk.delete(&path).version(item.stat.version));
@@ -37,6 +41,33 @@ impl QueueShard {
         // An item that is no longer present has left the queue too.
         commit_if_present(zk, txn, &[expected]).await?;
         Ok(())
+    }
+
+    /// Keeps an item that this consumer has removed and may not put back.
+    pub(super) async fn add_dead_item(&self, name: &str, data: &Bytes, acl: &[Acl]) -> Result<()> {
+        let zk = self.queue.zk.until_answered();
+        let (prefix, _) = name.split_at(name.len() - SEQUENCE_DIGITS);
+        let mut dead_name = name.to_owned();
+        loop {
+            let copy = child_path(&self.ensure_dead_items(&zk).await?, &dead_name);
+            let txn = zk.txn().op(zk.create(&copy, data).acl(acl));
+            let is_added = is_applied(txn.commit_once().await)?;
+            if is_added {
+                let path = self.item_path(name);
+                warn!(path, "may not put back the item; moved it to {copy}");
+                return Ok(());
+            }
+            let number = rng().random_range(0..i32::MAX);
+            dead_name = format!("{prefix}{number:0SEQUENCE_DIGITS$}");
+        }
+    }
+
+    /// Creates the directory of the dead items if it is missing, and returns its path.
+    async fn ensure_dead_items(&self, zk: &Handle) -> Result<String> {
+        let zk = zk.for_recipe(&self.queue.path, AclRule::DeadItems);
+        let directory = self.path_in(&self.locate_dead_items(&zk).await?);
+        zk.ensure(&directory).await?;
+        Ok(directory)
     }
 
     /// Returns the directory of the dead items. It is beside the queue, if the ACLs and the chroot

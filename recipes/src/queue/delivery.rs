@@ -21,9 +21,7 @@ use tracing::warn;
 use zk_client::{ErrorKind, Outcome, OwnedNode, Parents, SessionRef, Zxid};
 
 use super::cursor::{ItemChoice, ShardCursor, on_task_failure};
-use super::item_node::{
-    ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn, moved_item_acl,
-};
+use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
 use super::shard::{QueueShard, is_missing};
 use crate::core::arguments::DURATION_MAX;
 use crate::core::attempts::RetryExt;
@@ -104,7 +102,8 @@ async fn claim_batch<T: Send + 'static>(
     let queue = Arc::clone(&cursor.current_shard().queue);
     queue.locate_claims().await?;
     let choice = cursor.wait_for_items(count).await?;
-    let session = queue.zk.until_answered().live_session().await?;
+    let zk = cursor.current_shard().claims_handle();
+    let session = zk.until_answered().live_session().await?;
 
     // A task makes the claims, so that their time limits begin even if nobody polls the stream. It
     // outlives the stream, so that it can release what the server has chosen.
@@ -411,7 +410,8 @@ impl<T> Delivery<T> {
         }
 
         // The end of the terms can cancel the caller, so a task sends the transaction.
-        let removal = tokio::spawn(remove_claimed_items(claims));
+        let removal =
+            tokio::spawn(async move { remove_claimed_items(&claims, RestWrite::Recreate).await });
         removal.await.map_err(on_task_failure)?
     }
 
@@ -486,8 +486,19 @@ impl Claim {
     }
 }
 
+/// How an acknowledgement keeps the other items of a znode from Curator's `putMulti`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RestWrite {
+    /// The count of the deliveries begins again. This needs the right to add items.
+    Recreate,
+    Overwrite,
+}
+
 /// Deletes the items, their claims and their markers in one transaction.
-async fn remove_claimed_items(claims: Vec<(Arc<Claim>, HeldNodes)>) -> Result<()> {
+async fn remove_claimed_items(
+    claims: &[(Arc<Claim>, HeldNodes)],
+    rest_write: RestWrite,
+) -> Result<()> {
     let Some((first, nodes)) = claims.first() else {
         return Ok(());
     };
@@ -497,17 +508,20 @@ async fn remove_claimed_items(claims: Vec<(Arc<Claim>, HeldNodes)>) -> Result<()
     let mut items = Vec::new();
     // The claim to which each operation belongs.
     let mut owners = Vec::new();
-    for (claim, nodes) in &claims {
+    for (claim, nodes) in claims {
         // The term ends first, so that the deletion of the claim does not count as a loss.
         claim.term.end(LossReason::Released);
         let path = claim.shard.item_path(&claim.name);
-        txn = nodes
-            .add_release_to_txn(txn)
-            .op(nodes.session().delete(&path));
-        if let Some(rest) = &claim.rest {
-            let acl = moved_item_acl(nodes.session(), &path).await?;
-            txn = txn.op(nodes.session().create(&path, rest).acl(acl));
-        }
+        txn = nodes.add_release_to_txn(txn);
+        txn = match (&claim.rest, rest_write) {
+            (None, _) => txn.op(nodes.session().delete(&path)),
+            (Some(rest), RestWrite::Overwrite) => txn.op(nodes.session().set(&path, rest)),
+            (Some(rest), RestWrite::Recreate) => {
+                let acl = nodes.session().read_acl_for_move(&path).await?;
+                let create = nodes.session().create(&path, rest).acl(acl);
+                txn.op(nodes.session().delete(&path)).op(create)
+            }
+        };
         owners.resize(txn.len(), claim);
         items.push(ExpectedNode::new(nodes.session(), path, claim.item_czxid));
     }
@@ -521,6 +535,10 @@ async fn remove_claimed_items(claims: Vec<(Arc<Claim>, HeldNodes)>) -> Result<()
 
     let owner = error.txn_index().and_then(|index| owners.get(index));
     let owner = owner.unwrap_or(&first);
+    let may_overwrite = owner.rest.is_some() && rest_write == RestWrite::Recreate;
+    if may_overwrite && error.kind() == ErrorKind::NoAuth {
+        return Box::pin(remove_claimed_items(claims, RestWrite::Overwrite)).await;
+    }
     let reason = match session.end() {
         Some(end) if error.outcome() == Outcome::NotApplied => LossReason::SessionEnded(end),
         _ if is_missing(&error) => LossReason::Removed,

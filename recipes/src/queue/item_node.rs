@@ -8,9 +8,7 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use tracing::warn;
-use zk_client::{
-    Acl, CodecError, ErrorKind, Handle, Id, Node, Outcome, Perms, RetryPolicy, Txn, Zxid,
-};
+use zk_client::{CodecError, Handle, Node, Outcome, RetryPolicy, Txn, Zxid};
 
 use super::shard::QueueShard;
 use crate::core::attempts::{Attempt, RetryExt, repeat};
@@ -132,20 +130,4 @@ pub(super) async fn commit_if_present(
         }
     };
     repeat(zk, attempt).await?
-}
-
-/// Returns the ACL for an item that moves. The item gets fewer rights if the server hides a part of
-/// its ACL, because an error would lose the item or block the queue.
-pub(super) async fn moved_item_acl(zk: &Handle, item: &str) -> Result<Vec<Acl>> {
-    match zk.with_acl_of(item).await {
-        Err(error) if error.kind() == ErrorKind::NoAuth => {}
-        derived => return Ok(derived?.acl().to_vec()),
-    }
-    // A consumer without an identity could not create a private item.
-    let (mut acl, _) = zk.get_acl(item).await?;
-    acl.retain(|entry| matches!(entry.id.scheme.as_str(), "world" | "ip"));
-    if !acl.iter().any(|entry| entry.perms.contains(Perms::READ)) {
-        acl = vec![Acl::new(Perms::ALL, Id::new("auth", ""))];
-    }
-    Ok(acl)
 }

@@ -16,9 +16,7 @@ use tracing::warn;
 use zk_client::{Acl, ErrorKind, Handle, Outcome, Zxid};
 
 use super::cursor::{ShardCursor, on_task_failure};
-use super::item_node::{
-    ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn, moved_item_acl,
-};
+use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
 use super::shard::QueueShard;
 use crate::core::attempts::{RetryExt, TaskBackoff};
 use crate::core::stream::named_stream;
@@ -164,7 +162,7 @@ impl QueueShard {
         let path = self.item_path(name);
         let (node, acl) = join(
             self.read_item_node(zk, name, decode),
-            moved_item_acl(zk, &path),
+            zk.read_acl_for_move(&path),
         )
         .await;
         Ok(node?.zip(Some(acl?)))
@@ -188,7 +186,7 @@ impl QueueShard {
         for (name, node) in taken.unwrap_or_default() {
             let items = self.decode_items(&name, &node, &decode);
             let items = items.expect("a queue that can have dead items does not take");
-            // The server removes only items that are open, or have the ACL of this handle.
+            // The server removes only items that have the same readers as this handle's ACL.
             let acl = zk.acl().to_vec();
             removed.push(RemovedNode::new(&self, ItemNode { name, node, items }, acl));
         }
@@ -233,6 +231,10 @@ impl QueueShard {
             match self.try_put_back(name, czxid, data, acl).await {
                 Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => {
                     backoff.pause(error).await?;
+                }
+                // A consumer may have the right to remove items, but not to add them.
+                Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {
+                    return self.add_dead_item(name, data, acl).await;
                 }
                 result => return result,
             }

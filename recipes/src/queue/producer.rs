@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio_util::task::AbortOnDropHandle;
+use zk_client::ops::AclRule;
 use zk_client::{Acl, Handle, Txn};
 
 use super::cursor::on_task_failure;
@@ -77,7 +78,7 @@ impl QueueShard {
         }
 
         let line = format!("full-{}", self.number);
-        let _first_position = self.queue.wait_in_line(&line).await;
+        let _first_position = self.queue.wait_in_line(&line, AclRule::Directory).await;
         let zk = self.queue.zk.until_answered();
         while !is_added {
             let has_room = || self.has_at_most(&zk, others_max);

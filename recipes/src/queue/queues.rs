@@ -201,7 +201,8 @@ impl<T> Queue<T> {
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the item cannot be encoded.
     /// [`Error::Client`](crate::Error::Client) if a server refuses the item. The outcome is
-    /// [unknown](zk_client::Outcome::Unknown) only if the session ends before a server has replied.
+    /// [unknown](zk_client::Outcome::Unknown) only if the session ends before a server has replied,
+    /// or if the ACLs allow no marker.
     ///
     /// # Cancel safety
     /// If you drop the future, the item may have been added.

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use futures::future::try_join_all;
 use rand::RngExt;
 use tracing::debug;
+use zk_client::ops::AclRule;
 use zk_client::{ErrorKind, Handle, Node, Outcome};
 use zk_proto::path::parent_of;
 
@@ -38,6 +39,8 @@ pub(super) struct QueueState {
     pub(super) options: QueueOptions,
     /// The directory of the claims, as soon as it is known.
     claims_path: OnceLock<String>,
+    /// The parent of the lines, as soon as it is known.
+    lines_path: OnceLock<String>,
 }
 
 /// One directory of items.
@@ -62,10 +65,11 @@ impl Shards {
         };
         let numbers = 0..options.shards.max(1);
         let queue = Arc::new(QueueState {
-            zk: zk.with_acl_source(&path),
+            zk: zk.for_recipe(&path, AclRule::Directory),
             path,
             options,
             claims_path,
+            lines_path: OnceLock::new(),
         });
 
         let shard = |number| {
@@ -153,6 +157,7 @@ impl QueueState {
     /// if the znode of the queue has changed.
     async fn create_claims(&self, zk: &Handle, queue: Node) -> zk_client::Result<()> {
         let path = &self.path;
+        let zk = zk.for_recipe(path, AclRule::Claims);
         let zk = zk.with_derived_acl().await?;
         if path != "/" {
             let txn = zk.txn().check(path, Some(queue.stat.version));
@@ -174,17 +179,12 @@ impl QueueState {
     ///
     /// A line is a lock. Only its holder watches the items, so a change wakes one client instead of
     /// all. A line only saves work: a client outside the line watches the items itself.
-    pub(super) async fn wait_in_line(&self, name: &str) -> Option<HeldNodes> {
-        let zk = self.zk.until_answered();
+    pub(super) async fn wait_in_line(&self, name: &str, rule: AclRule) -> Option<HeldNodes> {
+        let zk = self.zk.until_answered().for_recipe(&self.path, rule);
         let name = format!("{name}{}", self.path.replace('/', "|"));
-        let line = LockQueue::new(
-            &zk,
-            child_path(zk.marker_directory(), &name),
-            LockOptions::default(),
-        );
         let wait = async {
-            // The parent belongs to the application, so it must not become a container.
-            zk.ensure(parent_of(zk.marker_directory())).await?;
+            let path = child_path(self.locate_lines(&zk).await?, &name);
+            let line = LockQueue::new(&zk, path, LockOptions::default());
             line.acquire(LockKind::Lock).await
         };
         match with_timeout(self.options.line_wait_max, wait).await {
@@ -194,6 +194,21 @@ impl QueueState {
                 None
             }
         }
+    }
+
+    /// Returns the marker directory that the ACLs allow.
+    async fn locate_lines(&self, zk: &Handle) -> Result<&str> {
+        if let Some(directory) = self.lines_path.get() {
+            // The parent belongs to the application, so it must not become a container.
+            zk.ensure(parent_of(directory)).await?;
+            return Ok(directory);
+        }
+        let marker = zk.try_create_marker().await?;
+        let directory = match &marker {
+            Some(marker) => parent_of(marker.path()),
+            None => zk.marker_directory(),
+        };
+        Ok(self.lines_path.get_or_init(|| directory.to_owned()))
     }
 }
 
@@ -225,6 +240,13 @@ impl QueueShard {
         }
     }
 
+    /// The handle for claims. Their fences need markers. If the ACLs allow nothing else, these are
+    /// below the claims, where Curator and kazoo look only for the names of items.
+    pub(super) fn claims_handle(&self) -> Handle {
+        let zk = self.queue.zk.for_recipe(&self.queue.path, AclRule::Claims);
+        zk.with_markers_down_to(&self.claims_path())
+    }
+
     /// Counts all children as items if there are more than `listed_max`.
     pub(super) async fn count_items(&self, zk: &Handle, listed_max: usize) -> Result<usize> {
         let stat = zk.exists(self.items_path()).await?;
@@ -252,8 +274,9 @@ impl QueueShard {
         // encoding and the name of the marker.
         const ITEM_OVERHEAD_BYTES: usize = 128;
         let root = self.queue.zk.root().len();
-        let markers = self.queue.zk.marker_directory().len();
-        let directories = 3 * root + markers + self.items_path().len() + self.claims_path().len();
+        let claims = self.claims_path().len();
+        let markers = self.queue.zk.marker_directory().len().max(claims);
+        let directories = 3 * root + markers + self.items_path().len() + claims;
         let item_bytes = directories + 2 * name_bytes + ITEM_OVERHEAD_BYTES;
         usize::max(BATCH_BYTES_MAX / item_bytes, 1)
     }

@@ -23,6 +23,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
+use zk_client::ops::AclRule;
 use zk_client::{CodecError, ErrorKind, Handle, Node, Parents, SessionRef};
 
 use crate::core::arguments::{check_duration, check_path, invalid_argument};
@@ -159,7 +160,7 @@ impl TimeLease {
     ) -> Self {
         let path = path.into();
         Self {
-            zk: zk.with_acl_source(&path),
+            zk: zk.for_recipe(&path, AclRule::Directory),
             path,
             id: id.into(),
             options,

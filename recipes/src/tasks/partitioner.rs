@@ -19,6 +19,7 @@ use std::sync::Arc;
 use tokio::task::coop::consume_budget;
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::Handle;
+use zk_client::ops::AclRule;
 
 use super::WorkOptions;
 use super::assignment::{assign_evenly, assign_round_robin};
@@ -79,7 +80,7 @@ impl Partitioner {
     ) -> Self {
         let path = path.into();
         Self {
-            zk: zk.with_acl_source(&path),
+            zk: zk.for_recipe(&path, AclRule::Directory),
             path,
             items: Arc::new(items.into_iter().map(I::into).collect()),
             options,

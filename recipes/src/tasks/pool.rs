@@ -17,6 +17,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use tracing::warn;
+use zk_client::ops::AclRule;
 use zk_client::{ErrorKind, Handle, Node, Txn, TxnResult};
 
 use super::WorkOptions;
@@ -105,7 +106,11 @@ impl TaskPool {
     pub fn with_options(zk: &Handle, path: impl Into<String>, options: WorkOptions) -> Self {
         let path = path.into();
         Self {
-            zk: options.lock.apply_acl(zk).retrying().with_acl_source(&path),
+            zk: options
+                .lock
+                .apply_acl(zk)
+                .retrying()
+                .for_recipe(&path, AclRule::Records),
             path,
             options,
         }
@@ -194,7 +199,10 @@ impl TaskPool {
 
             let txn = match old {
                 Some(old) => zk.txn().op(zk.set(&path, json).version(old.stat.version)),
-                None => zk.with_derived_acl().await?.txn().create(&path, json),
+                None => {
+                    let derived = zk.with_derived_acl().await?;
+                    zk.txn().op(derived.create(&path, json))
+                }
             };
             let written = txn.check(&directory, removals).commit_once().await;
             if is_applied(written)? {

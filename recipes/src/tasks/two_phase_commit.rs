@@ -32,6 +32,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::warn;
+use zk_client::ops::AclRule;
 use zk_client::{ErrorKind, Handle, Node};
 
 use super::declines::FAILURES_BEFORE_HANDOVER;
@@ -159,7 +160,7 @@ impl TwoPhaseCommit {
     pub fn with_options(zk: &Handle, path: impl Into<String>, options: CommitOptions) -> Self {
         let path = path.into();
         Self {
-            zk: zk.retrying().with_acl_source(&path),
+            zk: zk.retrying().for_recipe(&path, AclRule::Records),
             path,
             options: options.timeout(options.timeout.min(DURATION_MAX)),
         }

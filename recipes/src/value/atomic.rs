@@ -90,7 +90,7 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
         let zk = zk.retrying();
         let path = path.into();
         Self {
-            value_node: ValueNode::new(zk.clone(), &path),
+            value_node: ValueNode::new(&zk, &path),
             zk,
             path,
             codec,
@@ -145,7 +145,7 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
     ///
     /// # Errors
     /// As [`get`](Self::get). The outcome is [unknown](zk_client::Outcome::Unknown) only if the
-    /// session ends before a server has replied.
+    /// session ends before a server has replied, or if the ACLs allow no marker.
     ///
     /// # Cancel safety
     /// If you drop the future, the value may have changed.

@@ -43,9 +43,11 @@ impl WorkerIds {
     /// Returns the worker numbers at `path`. This sends no request.
     #[must_use]
     pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+        let path = path.into();
         Self {
-            zk: zk.clone(),
-            path: path.into(),
+            // The fence needs a marker. No other library lists this directory.
+            zk: zk.with_markers_down_to(&path),
+            path,
         }
     }
 

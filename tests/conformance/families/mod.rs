@@ -11,6 +11,7 @@ mod value;
 use std::time::Duration;
 
 use anyhow::Result;
+use zk_client::ErrorKind::{ConnectionLoss, SessionEnded};
 
 pub(super) use agreement::{BarrierRound, CommitRound, DoubleBarrierRound};
 pub(super) use follower::{Follower, LocalCopy};
@@ -60,7 +61,8 @@ struct WriteCount {
 }
 
 impl WriteCount {
-    /// Counts a write. Its outcome may be unknown only if it is dropped or its session ends.
+    /// Counts a write. Its outcome may be unknown only if it is dropped, or its session or its
+    /// connection ends. The rules allow the last reason only if the ACLs allow no marker.
     async fn count<T>(&mut self, write: impl Future<Output = Result<T>>) -> Result<T> {
         self.max += 1;
         let result = write.await;
@@ -68,7 +70,7 @@ impl WriteCount {
             Ok(_) => self.min += 1,
             Err(Some(zk_recipes::Error::Client(error)))
                 if error.outcome() == zk_client::Outcome::Unknown
-                    && matches!(error.kind(), zk_client::ErrorKind::SessionEnded(_)) => {}
+                    && matches!(error.kind(), SessionEnded(_) | ConnectionLoss) => {}
             Err(_) => self.max -= 1,
         }
         result

@@ -8,7 +8,9 @@
 mod connection;
 pub(crate) mod deferred_close;
 pub(crate) mod in_flight_limit;
+pub(crate) mod marker_refusals;
 pub(crate) mod members;
+mod path_locks;
 pub(crate) mod session_info;
 pub(crate) mod state_stream;
 

@@ -8,6 +8,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use zk_proto::{Acl, SessionId};
 
+use super::marker_refusals::MarkerRefusals;
+use super::path_locks::PathLocks;
 use crate::state::SessionEnd;
 
 /// The state of one session, as the client's task publishes it.
@@ -26,6 +28,9 @@ pub(crate) struct SessionInfo {
     /// The task cancels this after it has set `end`.
     ended: CancellationToken,
     idle_keys: std::sync::Mutex<Vec<IdleKey>>,
+    marker_refusals: std::sync::Mutex<MarkerRefusals>,
+    /// The session creates owned znodes with the same absolute path one at a time.
+    pub(crate) fixed_name_locks: PathLocks,
 }
 
 /// An idempotency key that no transaction uses. Its path is absolute.
@@ -53,6 +58,8 @@ impl SessionInfo {
             end: OnceLock::new(),
             ended: CancellationToken::new(),
             idle_keys: std::sync::Mutex::default(),
+            marker_refusals: std::sync::Mutex::default(),
+            fixed_name_locks: PathLocks::default(),
         }
     }
 
@@ -66,6 +73,12 @@ impl SessionInfo {
 
     pub(crate) fn idle_keys(&self) -> MutexGuard<'_, Vec<IdleKey>> {
         self.idle_keys
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn marker_refusals(&self) -> MutexGuard<'_, MarkerRefusals> {
+        self.marker_refusals
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
     }

@@ -26,6 +26,8 @@ use crate::driver::state_stream::{StateChange, StateStream};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::builder::ClientBuilder;
 use crate::handle::lease::Lease;
+use crate::logged_warnings::LoggedWarnings;
+use crate::ops::AclRule;
 use crate::ops::listing::SharedListings;
 use crate::ops::retry::RetryPolicy;
 use crate::random::RandomSource;
@@ -56,6 +58,7 @@ pub(crate) struct SharedClientState {
     deferred_close: Weak<DeferredClose>,
     pub(crate) marker_directory: String,
     pub(crate) listings: SharedListings,
+    pub(crate) warnings: LoggedWarnings,
 }
 
 /// The operations on znodes. [`Client`] and [`SessionRef`] dereference to this type. A function
@@ -96,8 +99,10 @@ struct HandleInner {
     retry_policy: Option<RetryPolicy>,
     /// See [`Handle::with_recovery`].
     has_recovery: bool,
-    /// An absolute path; see [`Handle::with_acl_source`].
-    acl_source: Option<Arc<str>>,
+    /// An absolute path; see [`Handle::for_recipe`].
+    acl_source: Option<(Arc<str>, AclRule)>,
+    /// An absolute path; see [`Handle::with_markers_down_to`].
+    deepest_marker_parent: Option<Arc<str>>,
 }
 
 impl Handle {
@@ -421,6 +426,7 @@ impl Client {
             deferred_close: channels.deferred_close,
             marker_directory,
             listings: SharedListings::default(),
+            warnings: LoggedWarnings::default(),
         };
         let handle = Handle(Arc::new(HandleInner {
             shared: Arc::new(shared),
@@ -431,6 +437,7 @@ impl Client {
             retry_policy: None,
             has_recovery: false,
             acl_source: None,
+            deepest_marker_parent: None,
         }));
 
         let connected = async move {
@@ -468,7 +475,9 @@ impl Client {
             auth: auth.into_data(),
             result_sender,
         });
-        match answer.await {
+        let answer = answer.await;
+        self.session().info().marker_refusals().clear();
+        match answer {
             Ok(reply) => reply.map(drop),
             Err(_) => Err(Error::new(
                 OpCode::AUTH,

@@ -1,8 +1,10 @@
 //! The methods of a handle that only the recipes use. They can change in any release.
 
 use tokio::runtime;
+use zk_proto::path::parent_of;
 
 use super::{Handle, SessionRef};
+use crate::ops::AclRule;
 
 #[doc(hidden)]
 impl Handle {
@@ -35,16 +37,36 @@ impl Handle {
         self.0.has_recovery
     }
 
-    /// Names the znode that [`with_derived_acl`](Self::with_derived_acl) follows. Missing parents
-    /// and [`ensure`](Self::ensure) follow it too.
+    /// Returns the handle of the recipe at `path`. Missing parents, [`ensure`](Self::ensure) and
+    /// [`with_derived_acl`](Self::with_derived_acl) derive their ACL from that znode. Markers stay
+    /// outside of it.
     #[must_use]
-    pub fn with_acl_source(&self, path: &str) -> Self {
+    pub fn for_recipe(&self, path: &str, rule: AclRule) -> Self {
         let path = self.prepend_chroot_unchecked(path.to_owned());
-        self.clone_with(|inner| inner.acl_source = Some(path.into()))
+        self.clone_with(|inner| {
+            inner.deepest_marker_parent = Some(parent_of(&path).into());
+            inner.acl_source = Some((path.into(), rule));
+        })
     }
 
-    pub(crate) fn acl_source(&self) -> Option<&str> {
-        self.0.acl_source.as_deref()
+    pub(crate) fn acl_source(&self) -> Option<(&str, AclRule)> {
+        let (path, rule) = self.0.acl_source.as_ref()?;
+        Some((path, *rule))
+    }
+
+    /// Lets the client create a marker directory in `parent` or in one of its ancestors, if the
+    /// ACLs refuse the configured directory.
+    #[must_use]
+    pub fn with_markers_down_to(&self, parent: &str) -> Self {
+        self.with_deepest_marker_parent(&self.prepend_chroot_unchecked(parent.to_owned()))
+    }
+
+    pub(crate) fn with_deepest_marker_parent(&self, absolute_path: &str) -> Self {
+        self.clone_with(|inner| inner.deepest_marker_parent = Some(absolute_path.into()))
+    }
+
+    pub(crate) fn deepest_marker_parent(&self) -> Option<&str> {
+        self.0.deepest_marker_parent.as_deref()
     }
 
     /// The session without the declarations of a recipe, for the application's own requests.
@@ -53,6 +75,7 @@ impl Handle {
         let handle = self.clone_with(|inner| {
             inner.has_recovery = false;
             inner.acl_source = None;
+            inner.deepest_marker_parent = None;
         });
         handle.session()
     }

@@ -15,13 +15,16 @@
 //! For an add or a take, the leader writes the key, and stores the reply there: the *receipt*.
 
 use bytes::Bytes;
-use zk_proto::{Acl, OpCode, Stat};
+use tracing::warn;
+use zk_proto::path::parent_of;
+use zk_proto::{Acl, MultiOp, OpCode, Stat};
 
 use super::Node;
 use super::lost_results::read_lost_results;
 use super::owned::{DeleteOnDrop, NodeDeletedFlag};
 use super::retry::{Retry, RetryPolicy};
 use super::txn::{Txn, TxnOp, TxnResult, mismatched_results_error};
+use crate::driver::marker_refusals::MarkerRefusal;
 use crate::driver::session_info::IdleKey;
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::{Handle, SessionRef};
@@ -58,6 +61,8 @@ impl Txn {
     /// and there is no key:
     ///
     /// - The session has ended, or another client has deleted the key.
+    /// - The ACLs allow no key. The client then warns once, and never repeats a transaction that
+    ///   the servers may have applied.
     /// - A full quota has refused the key. A transaction that deletes znodes and creates none then
     ///   runs without a key, so that a client can always free space.
     ///
@@ -85,21 +90,39 @@ impl Txn {
             return Ok(AppliedTxn::without_key(Vec::new()));
         }
         let mut retry = Retry::new(self.handle(), self.timeout);
+        if let Some(applied) = self.apply_with_key(&mut retry).await? {
+            return Ok(applied);
+        }
+
+        // This handle repeats a transaction only if the servers have not applied it.
+        let zk = retry.retrying_handle().with_recovery(false);
+        let written = self.clone().with_handle(zk.clone()).await;
+        match &written {
+            // The client may get the rights for this write and for its key together.
+            Err(error) if error.kind() == ErrorKind::NoAuth => {
+                zk.session().info().marker_refusals().clear();
+            }
+            _ => warn_about_missing_key(&zk),
+        }
+        written.map(AppliedTxn::without_key)
+    }
+
+    /// Returns `None` if the transaction was not applied, and may run without a key.
+    pub(super) async fn apply_with_key(&self, retry: &mut Retry) -> Result<Option<AppliedTxn>> {
         let mut unusable_keys = 0;
         loop {
-            let zk = retry.retrying_handle();
-            let key = match IdempotencyKey::acquire(&zk).await {
-                Ok(key) => key,
+            let key = match IdempotencyKey::acquire(&retry.retrying_handle(), self.ops()).await {
+                Ok(Some(key)) => key,
+                Ok(None) => return Ok(None),
                 Err(error) if error.kind() == ErrorKind::QuotaExceeded && self.frees_space() => {
-                    let results = self.clone().with_handle(zk.with_recovery(false)).await?;
-                    return Ok(AppliedTxn::without_key(results));
+                    return Ok(None);
                 }
                 Err(error) => return Err(error.with_outcome(Outcome::NotApplied)),
             };
-            match key.commit(self.clone(), &mut retry).await {
+            match key.commit(self.clone(), retry).await {
                 Ok(applied) => {
                     self.released.iter().for_each(NodeDeletedFlag::set);
-                    return Ok(applied);
+                    return Ok(Some(applied));
                 }
                 Err(error) if is_key_unusable(&error) && unusable_keys <= IDLE_KEYS_MAX => {
                     unusable_keys += 1;
@@ -108,6 +131,25 @@ impl Txn {
             }
         }
     }
+}
+
+fn warn_about_missing_key(zk: &Handle) {
+    const TEXT: &str = "the servers refuse a marker, so a lost reply leaves the outcome of a write \
+                        unknown; let the client create and write znodes in its marker_directory";
+    let path = zk.marker_directory();
+    if zk.shared_state().warnings.record(TEXT, path) {
+        warn!(target: "zk_client", path, "{TEXT}");
+    }
+}
+
+/// The deepest znode in which a transaction of the application can have its marker directory.
+/// Other libraries may list the parent of a znode that comes and goes, as with items and locks.
+fn find_deepest_marker_parent(ops: &[MultiOp]) -> &str {
+    let parents = ops.iter().map(|op| match op {
+        MultiOp::SetData { .. } | MultiOp::Extended(_) => parent_of(op.path()),
+        _ => parent_of(parent_of(op.path())),
+    });
+    parents.max_by_key(|parent| parent.len()).unwrap_or("/")
 }
 
 /// The client's knowledge of a transaction that the servers have applied.
@@ -167,12 +209,15 @@ struct IdempotencyKey {
     path: String,
     version: i32,
     acl: Vec<Acl>,
+    /// Whether the session has created the key for this transaction.
+    is_new: bool,
     delete_on_drop: DeleteOnDrop,
 }
 
 impl IdempotencyKey {
-    /// Takes an idle key of the session that has the right ACL, or creates a key.
-    async fn acquire(handle: &Handle) -> Result<Self> {
+    /// Takes an idle key of the session that has the right ACL, or creates a key for `ops`.
+    /// Returns `None` if the ACLs allow no key.
+    async fn acquire(handle: &Handle, ops: &[MultiOp]) -> Result<Option<Self>> {
         let acl = handle.marker_acl();
         let session = handle.session();
         let idle_key = {
@@ -181,20 +226,28 @@ impl IdempotencyKey {
             index.map(|index| keys.remove(index))
         };
         if let Some(key) = idle_key.filter(|_| session.end().is_none()) {
-            return Ok(Self::new(session, key));
+            return Ok(Some(Self::new(session, key)));
         }
 
-        let marker = handle.create_marker().await?;
+        let refusal = MarkerRefusal::Acl(acl.clone());
+        let should_try = session.info().marker_refusals().begin_attempt(&refusal);
+        if !should_try {
+            return Ok(None);
+        }
+        let parent = handle.deepest_marker_parent();
+        let parent = parent.unwrap_or_else(|| find_deepest_marker_parent(ops));
+        let zk = handle.with_deepest_marker_parent(parent);
+        let Some(marker) = zk.try_create_marker().await? else {
+            return Ok(None);
+        };
+        session.info().marker_refusals().remove(&refusal);
+
         let session = marker.session().clone();
         let path = handle.prepend_chroot_unchecked(marker.keep().into_path());
-        Ok(Self::new(
-            session,
-            IdleKey {
-                path,
-                version: 0,
-                acl,
-            },
-        ))
+        let version = 0;
+        let mut key = Self::new(session, IdleKey { path, version, acl });
+        key.is_new = true;
+        Ok(Some(key))
     }
 
     fn new(session: SessionRef, IdleKey { path, version, acl }: IdleKey) -> Self {
@@ -205,6 +258,7 @@ impl IdempotencyKey {
             path,
             version,
             acl,
+            is_new: false,
             delete_on_drop,
         }
     }
@@ -233,6 +287,12 @@ impl IdempotencyKey {
                 (Outcome::NotApplied, Some(1..), _)
                 | (Outcome::NotApplied, None, ErrorKind::Unimplemented) => {
                     self.return_to_session(0);
+                    return Err(error);
+                }
+                // The ACL of the handle excludes the client itself, so no other key would work.
+                (Outcome::NotApplied, Some(0), ErrorKind::NoAuth) if self.is_new => {
+                    let refusal = MarkerRefusal::Acl(self.acl);
+                    self.session.info().marker_refusals().insert(refusal);
                     return Err(error);
                 }
                 (Outcome::NotApplied, ..) => outcome = error.outcome(),

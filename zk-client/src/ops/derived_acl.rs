@@ -1,140 +1,167 @@
-//! The ACL of a znode that holds a copy of other data, or controls it.
+//! The ACL of a znode that a recipe derives from another znode, its *source* (ADR 31).
+//!
+//! | Derived znode | Open source | Protected source | Unknown hashes in the source |
+//! |---|---|---|---|
+//! | [`AclRule::Directory`] | the handle's ACL | a copy | the handle's ACL |
+//! | [`AclRule::Claims`] | the handle's ACL | a copy | the handle's ACL |
+//! | [`AclRule::Records`] | the handle's ACL | a copy | private |
+//! | [`AclRule::DeadItems`] | the handle's ACL | a copy | private |
+//! | [A moved item](Handle::read_acl_for_move) | a copy | a copy | private |
+//! | [A staged value](Handle::with_acl_of) | a copy | a copy | an error if a reader is lost |
+//!
+//! A *private* ACL is a copy without the unknown entries. Each rule adds to its copy what the users
+//! of the recipe need: see [`AclRule::extend_perms`].
 
-use zk_proto::{Acl, Id, OpCode, Perms};
+use tracing::warn;
+use zk_proto::path::parent_of;
+use zk_proto::{Acl, OpCode, Perms};
 
+use super::acl_copy::{AclCopy, has_hidden_hash, public_perms};
 use crate::error::{Error, ErrorKind, Result};
 use crate::handle::Handle;
 
+/// How the znodes of a recipe get their ACL from the recipe's path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AclRule {
+    /// Directories and flags, as Curator and kazoo create them. They reveal no protected data.
+    Directory,
+    /// A directory in which the consumers of a queue coordinate.
+    Claims,
+    /// Znodes with the application's data, such as revisions and tasks, and their directories.
+    Records,
+    /// The directory to which the consumers of a queue move items.
+    DeadItems,
+}
+
+impl AclRule {
+    /// Whether a source with this ACL leaves the protection to the handle.
+    fn is_open(self, source: &[Acl]) -> bool {
+        let perms = match self {
+            // The extended copy would be open, and would discard the protection of the handle.
+            Self::Directory => Perms::CREATE,
+            Self::Claims | Self::Records | Self::DeadItems => USER_PERMS,
+        };
+        public_perms(source).contains(perms)
+    }
+
+    /// The permissions on the derived znode, for an identity that has `perms` on the source.
+    fn extend_perms(self, perms: Perms) -> Perms {
+        let changes = Perms::WRITE | Perms::DELETE;
+        let is_creator = perms.contains(Perms::CREATE);
+        match self {
+            // This identity could have created the directory itself, with any ACL.
+            Self::Directory if is_creator => perms | USER_PERMS,
+            // An identity that may delete items is a consumer.
+            Self::Claims | Self::DeadItems if perms.contains(Perms::DELETE) => perms | USER_PERMS,
+            // This identity can replace the data anyway. No identity gains READ.
+            Self::Records if is_creator && perms.intersects(changes) => perms | changes,
+            _ => perms,
+        }
+    }
+
+    const fn protects_data(self) -> bool {
+        matches!(self, Self::Records | Self::DeadItems)
+    }
+}
+
 impl Handle {
-    /// Returns a handle whose znodes give nobody more than the znode `source` does.
+    /// Returns a handle for copies of the znode `source`. They have the same readers as `source`,
+    /// and give nobody more. If `source` does not exist, the handle keeps its ACL.
     ///
-    /// Its ACL allows what both this handle's ACL and that of `source` allow. So an open handle
-    /// gets the ACL of `source`. If `source` does not exist, the ACL stays as it is.
+    /// Servers show the hashes of `digest` entries only to a client with the permission ADMIN.
+    /// Another client knows its own identity, and the identities in the ACL of its handle.
     ///
     /// # Errors
-    /// [`ErrorKind::NoAuth`] if the server hides the ACL, or a hash that the handle needs.
+    /// [`ErrorKind::NoAuth`] if the server hides the ACL, or the hash of an unknown reader.
     pub async fn with_acl_of(&self, source: &str) -> Result<Self> {
-        Ok(self.with_acl(self.read_derived_acl(source, |_| {}).await?))
-    }
-
-    /// Like [`with_acl_of`](Self::with_acl_of), for znodes below the
-    /// [source](Self::with_acl_source) of this handle, if it has one.
-    #[doc(hidden)]
-    pub async fn with_derived_acl(&self) -> Result<Self> {
-        let Some(source) = self.acl_source() else {
+        let Some(acl) = self.read_acl(source).await? else {
             return Ok(self.clone());
         };
-        // A client that can replace a child gains nothing by the right to write it.
-        let for_child = |entry: &mut Acl| {
-            if entry.perms.contains(Perms::CREATE | Perms::DELETE) {
-                entry.perms |= Perms::WRITE;
-            }
-        };
-        Ok(self.with_acl(
-            self.without_chroot()
-                .read_derived_acl(source, for_child)
-                .await?,
-        ))
+        let copy = self.copy_acl(&acl).await?;
+        if copy.lost_perms.contains(Perms::READ) {
+            let path = Some(source.to_owned());
+            let error = Error::not_applied(OpCode::GET_ACL, path, ErrorKind::NoAuth);
+            return Err(error.with_hint(HIDDEN_HASH_HINT));
+        }
+        Ok(self.with_acl(copy.entries))
     }
 
-    async fn read_derived_acl(&self, source: &str, adapt: fn(&mut Acl)) -> Result<Vec<Acl>> {
-        let Some((mut acl, _)) = self.get_acl(source).into_future().optional().await? else {
+    /// Returns the ACL with which an item moves. Unlike [`with_acl_of`](Self::with_acl_of), this
+    /// leaves out unknown readers, because an error would lose the item or block its queue.
+    #[doc(hidden)]
+    pub async fn read_acl_for_move(&self, item: &str) -> Result<Vec<Acl>> {
+        let Some(acl) = self.read_acl(item).await? else {
             return Ok(self.acl().to_vec());
         };
-        acl.iter_mut().for_each(adapt);
-        derive_acl(self.acl(), &acl).ok_or_else(|| {
-            let path = Some(source.to_owned());
-            Error::not_applied(OpCode::GET_ACL, path, ErrorKind::NoAuth).with_hint(HIDDEN_HASH_HINT)
-        })
+        let copy = self.copy_acl(&acl).await?;
+        if copy.lost_perms.contains(Perms::READ) {
+            self.warn_about_hidden_acl(parent_of(item), "items that move lose readers");
+        }
+        Ok(copy.into_private_acl())
     }
-}
 
-/// Returns what both ACLs allow, or `source` if they name different identities. Returns `None` if
-/// the result needs a hidden hash.
-pub(super) fn derive_acl(own: &[Acl], source: &[Acl]) -> Option<Vec<Acl>> {
-    let mut common = Vec::new();
-    for entry in own {
-        let limit = |perms: Perms, id: &Id| Acl::new(Perms(perms.0 & entry.perms.0), id.clone());
-        if entry.id == Id::anyone() {
-            common.extend(source.iter().map(|other| limit(other.perms, &other.id)));
+    /// Returns a handle with the ACL for znodes below the [recipe's path](Self::for_recipe).
+    #[doc(hidden)]
+    pub async fn with_derived_acl(&self) -> Result<Self> {
+        let Some((source, rule)) = self.acl_source() else {
+            return Ok(self.clone());
+        };
+        let mut acl = match self.without_chroot().read_acl(source).await {
+            Ok(Some(acl)) if !rule.is_open(&acl) => acl,
+            Ok(_) => return Ok(self.clone()),
+            Err(error) if error.kind() == ErrorKind::NoAuth && !rule.protects_data() => {
+                self.warn_about_hidden_acl(source, DEFAULT_ACL_WARNING);
+                return Ok(self.clone());
+            }
+            Err(error) => return Err(error),
+        };
+        for entry in &mut acl {
+            entry.perms = rule.extend_perms(entry.perms);
+        }
+
+        let copy = self.copy_acl(&acl).await?;
+        if copy.lost_perms.is_empty() {
+            Ok(self.with_acl(copy.entries))
+        } else if rule.protects_data() {
+            self.warn_about_hidden_acl(source, "other users cannot access the recipe's data");
+            Ok(self.with_acl(copy.into_private_acl()))
         } else {
-            common.push(limit(granted_perms(&entry.id, source), &entry.id));
+            self.warn_about_hidden_acl(source, DEFAULT_ACL_WARNING);
+            Ok(self.clone())
         }
     }
-    common.retain(|entry| entry.perms != Perms(0));
-    if common.is_empty() {
-        common = source.to_vec();
+
+    /// Returns `None` if the znode does not exist.
+    async fn read_acl(&self, path: &str) -> Result<Option<Vec<Acl>>> {
+        let reply = self.get_acl(path).into_future().optional().await?;
+        Ok(reply.map(|(acl, _)| acl))
     }
 
-    // Recipes work without ADMIN, so a hidden entry that adds nothing else can be left out.
-    let (visible, hidden): (Vec<_>, Vec<_>) = common
-        .into_iter()
-        .partition(|entry| user_with_hidden_hash(&entry.id).is_none());
-    let public = granted_perms(&Id::anyone(), &visible) | Perms::ADMIN;
-    hidden
-        .iter()
-        .all(|entry| public.contains(entry.perms))
-        .then_some(visible)
-}
-
-/// The permissions that `acl` gives to an identity. The creator of a znode has its data anyway.
-pub(super) fn granted_perms(id: &Id, acl: &[Acl]) -> Perms {
-    if id.scheme == CREATOR_SCHEME {
-        return Perms::ALL;
+    /// Sends a request only if a hash is hidden.
+    pub(super) async fn copy_acl(&self, source: &[Acl]) -> Result<AclCopy> {
+        let mut logins = Vec::new();
+        if source.iter().any(has_hidden_hash) {
+            match self.who_am_i().await {
+                Ok(ids) => logins = ids,
+                // Apache's server has this request since version 3.7.
+                Err(error) if error.kind() == ErrorKind::Unimplemented => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(AclCopy::new(source, self.acl(), &logins))
     }
-    let entries = acl.iter().filter(|entry| covers(&entry.id, id));
-    entries.fold(Perms(0), |perms, entry| perms | entry.perms)
-}
 
-fn covers(granted: &Id, wanted: &Id) -> bool {
-    match user_with_hidden_hash(granted) {
-        Some(user) => wanted.scheme == granted.scheme && wanted.id.split(':').next() == Some(user),
-        None => granted == wanted || *granted == Id::anyone(),
-    }
-}
-
-/// A client without the permission ADMIN reads `user:x` in place of `user:hash`.
-pub(super) fn user_with_hidden_hash(id: &Id) -> Option<&str> {
-    id.id.strip_suffix(":x").filter(|_| id.scheme == "digest")
-}
-
-/// Stands for the authenticated identities of the client that creates the znode.
-pub(super) const CREATOR_SCHEME: &str = "auth";
-
-const HIDDEN_HASH_HINT: &str = "a derived znode needs this ACL, so give the client the permission \
-                                ADMIN, or a default ACL that allows no more";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_derived_acl_never_gives_more_than_its_source() {
-        let acl = |perms, scheme, id| vec![Acl::new(perms, Id::new(scheme, id))];
-        let open = vec![Acl::open()];
-        let app = acl(Perms::ALL, "digest", "app:hash");
-        let reader = acl(Perms::READ, "digest", "app:hash");
-        let hidden = acl(Perms::READ, "digest", "app:x");
-        let public = acl(Perms::READ, "world", "anyone");
-        let network = acl(Perms::ALL, "ip", "10.0.0.0/8");
-        let creator = acl(Perms::ALL, "auth", "");
-        for (own, source, expected) in [
-            (&open, &app, Some(&app)),
-            (&app, &open, Some(&app)),
-            (&app, &reader, Some(&reader)),
-            (&reader, &hidden, Some(&reader)),
-            (&creator, &hidden, Some(&creator)),
-            (&open, &hidden, None),
-            (&app, &hidden, Some(&reader)),
-            (&app, &public, Some(&reader)),
-            (&app, &network, Some(&network)),
-            (
-                &open,
-                &[public.clone(), hidden.clone()].concat(),
-                Some(&public),
-            ),
-        ] {
-            assert_eq!(derive_acl(own, source), expected.cloned());
+    fn warn_about_hidden_acl(&self, path: &str, consequence: &'static str) {
+        if self.shared_state().warnings.record(consequence, path) {
+            warn!(target: "zk_client", path, "{consequence}: {HIDDEN_HASH_HINT}");
         }
     }
 }
+
+/// All permissions that a recipe can need.
+pub(super) const USER_PERMS: Perms = Perms::ALL.difference(Perms::ADMIN);
+
+const DEFAULT_ACL_WARNING: &str = "the recipe's directories get the client's default ACL";
+
+const HIDDEN_HASH_HINT: &str = "the client cannot copy this ACL, so give it the permission ADMIN, \
+                                or a default ACL that names the same users";

@@ -4,17 +4,21 @@
 //! znode itself does not show which create has made it. The create is therefore a
 //! [`commit_once`](crate::Txn::commit_once), whose key shows the outcome and the czxid.
 //!
+//! If the ACLs allow no key, the client reads the znode before the create and after a lost reply.
+//! The tasks of a session take turns for each name. So a new znode that the session owns comes from
+//! this create.
+//!
 //! A task runs each commit to its end. If the caller has stopped waiting, the task drops the
 //! [`OwnedNode`], which deletes the znode.
 
 use tokio::task::JoinHandle;
-use zk_proto::{OpCode, Stat};
+use zk_proto::{OpCode, Stat, Zxid};
 
 use super::create::{Create, Parents};
 use super::owned::OwnedNode;
 use super::parents::{MissingParents, is_present};
-use super::pending::Pending;
-use super::retry::Deadline;
+use super::pending::{OverloadPolicy, Pending};
+use super::retry::{Deadline, Retry, RetryPolicy};
 use super::txn::TxnOp;
 use crate::error::{ErrorKind, Outcome, Result};
 use crate::handle::SessionRef;
@@ -69,24 +73,70 @@ fn spawn_commit(create: &Create, session: SessionRef) -> JoinHandle<Result<Owned
 }
 
 async fn commit(create: Create, session: SessionRef) -> Result<OwnedNode> {
-    let written = write_znode(&create, &session).await;
-    let Stat { mzxid, mtime, .. } = written.map_err(|error| {
+    let path = create.prepend_chroot(create.path.clone());
+    let locks = &session.info().fixed_name_locks;
+    let written = locks.run(&path, write_znode(&create, &session)).await;
+    let (czxid, ctime_ms) = written.map_err(|error| {
         let outcome = error.outcome();
         let error = error.without_first_ops(1).with_root(session.root());
         error.for_outer_operation(OpCode::CREATE2, create.path.clone(), outcome)
     })?;
-    let node = OwnedNode::with_fixed_name(session, create.path, &create.data, mzxid, mtime);
+    let node = OwnedNode::with_fixed_name(session, create.path, &create.data, czxid, ctime_ms);
     Ok(node)
 }
 
-/// Returns a Stat whose `mzxid` and `mtime` are those of the create.
-async fn write_znode(create: &Create, session: &SessionRef) -> Result<Stat> {
+/// Returns the zxid of the create, and its time in milliseconds since 1970.
+async fn write_znode(create: &Create, session: &SessionRef) -> Result<(Zxid, i64)> {
     let prepared = create.prepare(None)?;
     check_preconditions(create, session).await?;
 
-    let mut txn = session.txn().op(TxnOp(Ok(prepared.into_op())));
-    txn.timeout = create.timeout;
-    txn.apply_once().await?.into_key_stat()
+    let txn = session.txn().op(TxnOp(Ok(prepared.into_op())));
+    let mut retry = Retry::new(session, create.timeout);
+    if let Some(applied) = txn.apply_with_key(&mut retry).await? {
+        let key = applied.into_key_stat()?;
+        return Ok((key.mzxid, key.mtime));
+    }
+    let stat = create_without_key(create, session, &mut retry).await?;
+    Ok((stat.czxid, stat.ctime))
+}
+
+async fn create_without_key(
+    create: &Create,
+    session: &SessionRef,
+    retry: &mut Retry,
+) -> Result<Stat> {
+    let zk = session.without_retry().with_recovery(true);
+    // No time limit may end the search, or the znode could stay without an owner.
+    let reader = zk.with_retry(RetryPolicy::until_answered());
+    let old_czxid = match reader.exists(&create.path).await {
+        // The create finds this znode too.
+        Err(error) if error.kind() == ErrorKind::NoAuth => None,
+        stat => stat?.map(|stat| stat.czxid),
+    };
+    let is_own =
+        |stat: &Stat| stat.ephemeral_owner == session.id().0 && Some(stat.czxid) != old_czxid;
+
+    loop {
+        let prepared = create.prepare(None)?;
+        let reply = prepared.send(zk.clone(), OverloadPolicy::Wait, retry.deadline.remaining());
+        let error = match reply.await {
+            Ok(created) => return Ok(*created.stat()),
+            Err(error) => error,
+        };
+        if error.outcome() == Outcome::Unknown {
+            let search = async {
+                // The present server may be behind the one that received the create.
+                reader.sync(&create.path).await?;
+                reader.exists(&create.path).await
+            };
+            match search.await {
+                Ok(Some(stat)) if is_own(&stat) => return Ok(stat),
+                Ok(_) => {}
+                Err(error) => return Err(error.with_outcome(Outcome::Unknown)),
+            }
+        }
+        retry.pause(error.with_outcome(Outcome::NotApplied)).await?;
+    }
 }
 
 /// Returns the errors of a plain create that `commit_once` would hide. It waits for a quorum, and

@@ -1,16 +1,30 @@
 //! Markers: ephemeral znodes with a unique name, which transactions check or change.
 //!
-//! All markers are in the [marker directory](crate::ClientConfig::marker_directory). Clients with
-//! different identities share that container, but each marker has its own ACL.
+//! A session uses the first directory that the ACLs allow. For a queue `/shop/orders/jobs`:
+//!
+//! ```text
+//!  /.zk-markers                        the setting marker_directory
+//!  /.zk-markers-<session>              if the shared directory belongs to another user
+//!  /shop/.zk-markers                   the same two names, from the root downwards
+//!  /shop/.zk-markers-<session>
+//!  /shop/orders/.zk-markers            the deepest ones are beside the recipe's path,
+//!  /shop/orders/.zk-markers-<session>  because Curator and kazoo list its children
+//! ```
+//!
+//! The directories are containers. Each marker has its own ACL.
 
 use zk_proto::path::{join, parent_of};
-use zk_proto::{Acl, Id, Perms};
+use zk_proto::{Acl, OpCode, Perms};
 
+use super::acl_copy::public_perms;
 use super::create::Parents;
-use super::derived_acl::{CREATOR_SCHEME, derive_acl, granted_perms, user_with_hidden_hash};
+use super::derived_acl::USER_PERMS;
 use super::owned::OwnedNode;
-use crate::error::{ErrorKind, Result};
+use super::parents::ancestors_of;
+use crate::driver::marker_refusals::MarkerRefusal;
+use crate::error::{Error, ErrorKind, Result};
 use crate::handle::Handle;
+use crate::layout::MARKER_DIRECTORY;
 
 impl Handle {
     /// See [`ClientConfig::marker_directory`](crate::ClientConfig::marker_directory).
@@ -19,26 +33,81 @@ impl Handle {
         &self.shared_state().marker_directory
     }
 
-    /// Creates a marker, and its directory if that is missing.
+    /// Creates a marker for a caller that cannot work without one.
     #[doc(hidden)]
     pub async fn create_marker(&self) -> Result<OwnedNode> {
-        let directory = self.marker_directory();
+        if let Some(marker) = self.try_create_marker().await? {
+            return Ok(marker);
+        }
+        // An error must not rest on an earlier refusal.
+        self.session().info().marker_refusals().clear();
+        self.try_create_marker().await?.ok_or_else(|| {
+            let path = Some(self.marker_directory().to_owned());
+            Error::not_applied(OpCode::CREATE2, path, ErrorKind::NoAuth).with_hint(REFUSAL_HINT)
+        })
+    }
+
+    /// Returns `None` if the ACLs allow none of the directories.
+    #[doc(hidden)]
+    pub async fn try_create_marker(&self) -> Result<Option<OwnedNode>> {
+        let session = self.session();
+        let refusals = || session.info().marker_refusals();
+        for directory in self.marker_directories() {
+            let absolute_path = self.prepend_chroot_unchecked(directory.clone());
+            let refusal = MarkerRefusal::Directory(absolute_path);
+            let should_try = refusals().begin_attempt(&refusal);
+            if !should_try {
+                continue;
+            }
+            match self.create_marker_in(&directory).await {
+                Ok(marker) => {
+                    refusals().remove(&refusal);
+                    return Ok(Some(marker));
+                }
+                Err(error) => match error.kind() {
+                    ErrorKind::NoAuth => refusals().insert(refusal),
+                    ErrorKind::NoChildrenForEphemerals | ErrorKind::QuotaExceeded => {
+                        return Err(error.with_hint(REFUSAL_HINT));
+                    }
+                    _ => return Err(error),
+                },
+            }
+        }
+        Ok(None)
+    }
+
+    /// The directories for markers, the best one first.
+    fn marker_directories(&self) -> Vec<String> {
+        let mut directories = vec![self.marker_directory().to_owned()];
+        let Some(deepest_parent) = self.deepest_marker_parent() else {
+            return directories;
+        };
+        let deepest = join(deepest_parent, MARKER_DIRECTORY);
+        for parent in ancestors_of(&deepest).filter(|parent| self.is_inside_chroot(parent)) {
+            let shared = self.strip_chroot(join(parent, MARKER_DIRECTORY));
+            let private = format!("{shared}-{:x}", self.session().id().0);
+            directories.extend([shared, private]);
+        }
+        directories
+    }
+
+    /// Creates a marker, and its directory if that is missing.
+    async fn create_marker_in(&self, directory: &str) -> Result<OwnedNode> {
         let create = self.create(join(directory, "marker"), "");
         let create = create.acl(self.marker_acl()).ephemeral().protected();
-        let created = async {
-            if let Some(marker) = create.clone().owned().into_future().optional().await? {
-                return Ok(marker);
-            }
-            // The parent belongs to the application, so it must not become a container.
-            self.ensure(parent_of(directory)).await?;
-            create.parents(Parents::Container).owned().await
-        };
-        created.await.map_err(|error| match error.kind() {
-            ErrorKind::NoAuth | ErrorKind::NoChildrenForEphemerals | ErrorKind::QuotaExceeded => {
-                error.with_hint(REFUSAL_HINT)
-            }
-            _ => error,
-        })
+        if let Some(marker) = create.clone().owned().into_future().optional().await? {
+            return Ok(marker);
+        }
+        // The parent belongs to the application, so it must not become a container.
+        self.ensure(parent_of(directory)).await?;
+        create.parents(Parents::Container).owned().await
+    }
+
+    /// Whether markers can be children of this absolute path.
+    pub(super) fn is_marker_directory(&self, path: &str) -> bool {
+        let name = path.rsplit('/').next().unwrap_or(path);
+        name.starts_with(MARKER_DIRECTORY)
+            || path == self.prepend_chroot_unchecked(self.marker_directory().to_owned())
     }
 
     /// The ACL of the handle. If that is read-only, its readers may also write the marker. The
@@ -56,25 +125,27 @@ impl Handle {
         acl
     }
 
-    /// The directory follows its parent. Each client that could have created the directory may
-    /// also create and delete in it, but does not see the names of other markers by that.
+    /// Each known identity that could have created the directory may create and delete in it. The
+    /// other permissions are those of the handle's ACL, or of the parent's if the handle is open.
     pub(super) async fn marker_directory_acl(&self, directory: &str) -> Result<Vec<Acl>> {
         let parent = match self.get_acl(parent_of(directory)).await {
-            Ok((acl, _)) => acl,
+            Ok((acl, _)) => self.copy_acl(&acl).await?.into_private_acl(),
             Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NoAuth) => {
                 return Ok(self.acl().to_vec());
             }
             Err(error) => return Err(error),
         };
-        let private = || vec![Acl::new(Perms::ALL, Id::new(CREATOR_SCHEME, ""))];
-        let mut acl = derive_acl(self.acl(), &parent).unwrap_or_else(private);
-        let creators = parent
-            .into_iter()
-            .filter(|entry| entry.perms.contains(Perms::CREATE));
-        for creator in creators.filter(|entry| user_with_hidden_hash(&entry.id).is_none()) {
-            let entry = Acl::new(Perms::CREATE | Perms::DELETE, creator.id);
-            if !granted_perms(&entry.id, &acl).contains(entry.perms) {
-                acl.push(entry);
+        let is_open = public_perms(self.acl()).contains(USER_PERMS);
+        let mut acl = if is_open { &parent } else { self.acl() }.to_vec();
+
+        let needed = Perms::CREATE | Perms::DELETE;
+        for creator in parent {
+            if !creator.perms.contains(Perms::CREATE) {
+                continue;
+            }
+            match acl.iter_mut().find(|entry| entry.id == creator.id) {
+                Some(entry) => entry.perms |= needed,
+                None => acl.push(Acl::new(needed, creator.id)),
             }
         }
         Ok(acl)

@@ -1,6 +1,7 @@
 //! The operations. Each is a builder: await it to send the request and wait for the reply, or call
 //! `submit()` to send it now and await the reply later.
 
+mod acl_copy;
 mod admin;
 mod commit_once;
 mod create;
@@ -23,8 +24,12 @@ mod value_node;
 mod watch;
 mod write;
 
+#[doc(hidden)]
+pub use acl_copy::has_all_readers;
 pub use admin::{AllChildrenNumber, GetConfig, GetEphemerals, ReadSnapshot, Reconfig, WhoAmI};
 pub use create::{Create, CreateOwned, Created, Parents};
+#[doc(hidden)]
+pub use derived_acl::AclRule;
 #[doc(hidden)]
 pub use pages::PageNames;
 pub use pages::{Child, ChildPage, ChildPages};

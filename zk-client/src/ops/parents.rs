@@ -45,12 +45,17 @@ async fn create_ancestors(create: &Create) -> Result<()> {
         }
     }
 
-    let zk = zk.with_derived_acl().await?;
-    let marker_directory = create.prepend_chroot(zk.marker_directory().to_owned());
+    // A marker directory does not follow the recipe's path, which the client may be unable to read.
+    let is_for_markers = |path: &&str| create.handle.is_marker_directory(path);
+    let derived = if missing.iter().all(is_for_markers) {
+        zk.clone()
+    } else {
+        zk.with_derived_acl().await?
+    };
     let mut replies = Vec::new();
     for ancestor in missing {
-        let mut parent = zk.create(ancestor, "");
-        if ancestor == marker_directory {
+        let mut parent = derived.create(ancestor, "");
+        if is_for_markers(&ancestor) {
             parent = parent.acl(zk.marker_directory_acl(ancestor).await?);
         }
         if create.parents == Parents::Container {
@@ -72,7 +77,7 @@ async fn create_ancestors(create: &Create) -> Result<()> {
 }
 
 /// The paths from `/` down to the parent of `path`.
-fn ancestors_of(path: &str) -> impl Iterator<Item = &str> {
+pub(super) fn ancestors_of(path: &str) -> impl Iterator<Item = &str> {
     let slashes = path.match_indices('/');
     slashes.filter_map(|(index, _)| path.get(..index.max(1)))
 }

@@ -10,7 +10,6 @@ use futures::future::{BoxFuture, FutureExt, try_join_all};
 use zk_proto::path::join;
 use zk_proto::{ChildEntry, ExtendedOp, OpCode, Reader, Zxid};
 
-use super::commit_once::AppliedTxn;
 use super::owned::OwnedNode;
 use super::retry::RetryPolicy;
 use super::txn::{is_extension_refused, mismatched_results_error};
@@ -120,7 +119,8 @@ impl Take {
         Ok(Some(nodes.collect()))
     }
 
-    /// Sends the extended request. Returns `None` if the server lacks or refuses it.
+    /// Sends the extended request. Returns `None` if the server lacks or refuses it, or if there is
+    /// no key for its receipt.
     async fn commit(&self, zk: &Handle) -> Result<Option<(Vec<Child>, Zxid)>> {
         let absolute = |path: &String| self.handle.prepend_chroot(OpCode::TAKE, path.clone());
         let take = zk_proto::Take {
@@ -129,9 +129,10 @@ impl Take {
             ..self.take.clone()
         };
         let txn = zk.txn().extended(ExtendedOp::Take(take));
-        let receipt = match txn.apply_once().await.and_then(AppliedTxn::into_receipt) {
-            Err(error) if is_extension_refused(&error) => return Ok(None),
-            receipt => receipt?,
+        let receipt = match txn.apply_with_key(&mut zk.retry()).await {
+            Ok(Some(applied)) => applied.into_receipt()?,
+            Err(error) if !is_extension_refused(&error) => return Err(error),
+            Ok(None) | Err(_) => return Ok(None),
         };
         decode_receipt(&receipt)
             .map(Some)

@@ -205,8 +205,9 @@ impl Handle {
             if is_present(self.exists(&path).await)? {
                 return Ok(());
             }
-            let zk = self.with_derived_acl().await?;
-            match zk.create(&path, "").parents(Parents::Persistent).await {
+            let derived = self.with_derived_acl().await?;
+            let create = self.create(&path, "").acl(derived.acl());
+            match create.parents(Parents::Persistent).await {
                 Ok(_) => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::NodeExists => return Ok(()),
                 // The next iteration shows whether the znode exists.

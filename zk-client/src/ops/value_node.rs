@@ -16,12 +16,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{join, lazy};
 use tokio::time::Instant;
+use tracing::warn;
 use zk_proto::path::{join as child_path, parent_of};
 use zk_proto::{Add, ExtendedOp, OpCode};
 
-use super::Node;
 use super::commit_once::AppliedTxn;
 use super::txn::{is_extension_refused, mismatched_results_error};
+use super::{AclRule, Node};
 use crate::layout::KEEP_NODE;
 use crate::{Error, ErrorKind, Handle, IntoData, Result, RetryPolicy};
 
@@ -31,6 +32,9 @@ const BACKOFF_FACTOR_MAX: u32 = 64;
 /// Limits the pause after a write that was slow, for example because the client reconnected. With
 /// a much lower limit, clients of a slow ensemble would conflict all the time.
 const CONFLICT_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+const CONTAINER_WARNING: &str = "if this znode is a container, the servers can delete its value; \
+                                 give the client the permission CREATE to prevent that";
 
 /// A znode whose changes are applied exactly once. The recipes for values build on it.
 #[derive(Debug, Clone)]
@@ -43,10 +47,11 @@ pub struct ValueNode {
 
 impl ValueNode {
     /// Sends no request.
-    pub fn new(zk: Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+        let path = path.into();
         Self {
-            zk,
-            path: path.into(),
+            zk: zk.with_markers_down_to(parent_of(&path)),
+            path,
             backoff_factor: Arc::new(AtomicU32::new(1)),
         }
     }
@@ -139,12 +144,10 @@ impl ValueNode {
                     let set = self.zk.set(&*self.path, data);
                     self.zk.txn().op(set.version(node.stat.version))
                 }
-                None => self
-                    .zk
-                    .with_derived_acl()
-                    .await?
-                    .txn()
-                    .create(&*self.path, data),
+                None => {
+                    let derived = self.zk.with_derived_acl().await?;
+                    self.zk.txn().op(derived.create(&*self.path, data))
+                }
             };
             // This read costs no round trip. After a conflict, it returns the winner's value.
             let next = lazy(|_| self.zk.get(&*self.path).optional());
@@ -223,9 +226,7 @@ impl Handle {
     /// # Cancel safety
     /// If you drop the future, the counter may have changed.
     pub async fn add(&self, path: impl Into<String>, delta: i64) -> Result<i64> {
-        ValueNode::new(self.clone(), path)
-            .add(delta, false, None)
-            .await
+        ValueNode::new(self, path).add(delta, false, None).await
     }
 }
 
@@ -239,10 +240,14 @@ async fn keep_node(zk: &Handle, path: &str, node: &Node) -> Result<bool> {
         return Ok(true);
     }
     let zk = zk.with_retry(RetryPolicy::until_answered());
-    let zk = zk.with_acl_source(path);
+    let zk = zk.for_recipe(path, AclRule::Directory);
     match zk.ensure(child_path(path, KEEP_NODE)).await {
         // An operator has prepared the znode for a client that may only write it.
-        Err(error) if error.kind() == ErrorKind::NoAuth && !is_parent => {}
+        Err(error) if error.kind() == ErrorKind::NoAuth => {
+            if is_parent && zk.shared_state().warnings.record(CONTAINER_WARNING, path) {
+                warn!(target: "zk_client", path, "{CONTAINER_WARNING}");
+            }
+        }
         kept => kept?,
     }
     if !is_new {

@@ -122,3 +122,22 @@ async fn tasks_are_published_paused_and_listed() {
     let missing = run_zk(&server, "task pause /t copy").await;
     assert_eq!(missing.code, Some(1), "{}", missing.err);
 }
+
+#[tokio::test]
+async fn recipes_work_with_a_restricted_root_and_without_admin() {
+    let server = TestServer::start().await.unwrap();
+    let operator = "digest:operator:hash:cdrwa";
+    for line in [
+        format!("create /shop x {operator},ip:127.0.0.1:cdrw"),
+        format!("create /shop/limit 0 {operator},ip:127.0.0.1:cdrw"),
+        format!("setAcl / {operator},world:anyone:r"),
+        "config set /shop/limit 1".to_owned(),
+        "queue put /shop/jobs resize".to_owned(),
+        format!("setAcl /shop/jobs {operator},ip:127.0.0.1:rd"),
+    ] {
+        run_zk(&server, &line).await.text();
+    }
+    expect_output(&server, "config get /shop/limit", "1\n").await;
+    expect_output(&server, "counter --add 5 /shop/count", "5\n").await;
+    expect_output(&server, "queue take --count 1 /shop/jobs", "resize\n").await;
+}

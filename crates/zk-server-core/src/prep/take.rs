@@ -117,13 +117,14 @@ impl TakeSearch {
             return Ok(None);
         }
         context.check_permission(&node.acl, Perms::READ)?;
-        // A client puts a removed child back with the ACL of the receipt.
-        let perms = if take.claim_acl.is_some() {
-            Perms::READ
+        if take.claim_acl.is_some() {
+            check_copy(&node, &self.receipt, Perms::READ)?;
         } else {
-            Perms::ALL
-        };
-        check_copy(&node, &self.receipt, perms)?;
+            // A client puts a removed child back with the ACL of the receipt. That must give nobody
+            // more, and must keep the readers.
+            check_copy(&node, &self.receipt, Perms::ALL)?;
+            check_copy(&self.receipt, &node, Perms::READ)?;
+        }
         budget.spend(node.acl.len() + self.op_bytes / BYTES_PER_STEP)?;
         let name = name.into();
         if let Some((claim, acl)) = claim.zip(take.claim_acl.as_ref()) {

@@ -1,0 +1,173 @@
+//! Users with different rights share a recipe. The conformance suite has the rules for all recipes.
+#![expect(clippy::unwrap_used, reason = "a test")]
+
+use zk_client::{Acl, Client, ErrorKind, Id, Json, Outcome, Perms};
+use zk_recipes::{AtomicLong, Config, ConfigStore, Queue, Registry, Semaphore, ServiceInstance};
+use zk_testkit::{TestServer, client_builder};
+
+use crate::common::{or_timeout, start_server, start_with_client};
+use crate::warnings::record_warnings;
+
+const WITHOUT_ADMIN: Perms = Perms::ALL.difference(Perms::ADMIN);
+/// The items `a` and `b`, as Curator's `putMulti` writes them.
+const TWO_ITEMS: &[u8] = b"\0\x01\0\x01\x01\0\0\0\x01a\x01\0\0\0\x01b\x02";
+const FIRST_ITEM: &str = "/q/queue-0000000000";
+
+/// Returns a client, and the entry that gives these permissions to its user.
+async fn connect_user(server: &TestServer, name: &str, perms: Perms) -> (Client, Acl) {
+    let builder = client_builder().servers(server.connect_string());
+    let builder = builder.auth("digest", format!("{name}:secret"));
+    let zk = builder.connect().await.unwrap();
+    let create = zk.create(format!("/{name}"), "");
+    let creator = Acl::new(Perms::ALL, Id::new("auth", ""));
+    let node = create.acl([creator]).await.unwrap();
+    let (mut acl, _) = zk.get_acl(node.path()).await.unwrap();
+    (zk, Acl::new(perms, acl.remove(0).id))
+}
+
+#[tokio::test]
+async fn a_staged_value_reaches_the_readers_whatever_the_default_acl_is() {
+    let server = start_server().await;
+    let (publisher, own) = connect_user(&server, "deploy", Perms::ALL).await;
+    let (app, reader) = connect_user(&server, "app", Perms::READ).await;
+    let store = ConfigStore::new(&publisher.with_acl([own.clone()]), "/c");
+    store.publish(&1).await.unwrap();
+    // This rollout begins before the value has its reader.
+    store.stage(&2, 1.0).await.unwrap();
+
+    for acl in [vec![own, reader], vec![Acl::open()]] {
+        publisher.set_acl("/c", acl).await.unwrap();
+        store.stage(&3, 1.0).await.unwrap();
+        let config = Config::<u32>::new(&app, "/c");
+        assert_eq!(*or_timeout(config.ready()).await.unwrap(), 3);
+        store.withdraw().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn publishers_without_admin_keep_revisions_private_and_stage_only_for_known_readers() {
+    let (server, anonymous) = start_with_client().await;
+    let (one, first) = connect_user(&server, "one", WITHOUT_ADMIN).await;
+    let (two, second) = connect_user(&server, "two", WITHOUT_ADMIN).await;
+    let acl = [first, second];
+    one.create("/c", "").acl(acl.clone()).await.unwrap();
+    let store = ConfigStore::new(&one, "/c");
+    store.publish(&1).await.unwrap();
+    anonymous.get("/c/history/v-0000000000").await.unwrap_err();
+    anonymous.create("/c/history/v-1", "").await.unwrap_err();
+
+    let error = store.stage(&2, 1.0).await.unwrap_err();
+    assert!(error.to_string().contains("ADMIN"), "{error}");
+    assert_eq!(error.outcome(), Outcome::NotApplied);
+
+    let other = ConfigStore::new(&two.with_acl(acl), "/c");
+    other.stage(&2, 1.0).await.unwrap();
+    one.get("/c/staged").await.unwrap();
+    let log = record_warnings(async { other.promote().await.unwrap() }).await;
+    assert!(log.contains("without a revision"), "{log}");
+    assert_eq!(store.get().await, Ok(Some(2)));
+    assert_eq!(store.history().await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_value_needs_only_read_and_write_even_if_it_has_had_children() {
+    let (_server, zk) = start_with_client().await;
+    zk.ensure("/c/child").await.unwrap();
+    let acl = [Acl::new(Perms::READ | Perms::WRITE, Id::anyone())];
+    zk.set_acl("/c", acl).await.unwrap();
+    AtomicLong::new(&zk, "/c").set(&1).await.unwrap();
+    ConfigStore::new(&zk, "/c").publish(&2).await.unwrap();
+    assert_eq!(zk.get("/c").await.unwrap().data, "2");
+}
+
+#[tokio::test]
+async fn a_directory_gets_the_default_acl_with_one_warning_only_if_a_hash_is_unknown() {
+    let (server, anonymous) = start_with_client().await;
+    let (zk, own) = connect_user(&server, "app", WITHOUT_ADMIN).await;
+    let (_, other) = connect_user(&server, "other", WITHOUT_ADMIN).await;
+    for (path, acl) in [("/alone", vec![own.clone()]), ("/shared", vec![own, other])] {
+        zk.create(path, "").acl(acl).await.unwrap();
+        let semaphore = Semaphore::new(&zk, path, 1);
+        let mut permit = None;
+        let log = record_warnings(async { permit = semaphore.acquire().await.ok() }).await;
+        assert!(permit.is_some());
+        let is_open = anonymous.children(format!("{path}/leases")).await.is_ok();
+        assert_eq!(is_open, path == "/shared");
+        assert_eq!(log.lines().count(), usize::from(is_open), "{log}");
+    }
+}
+
+#[tokio::test]
+async fn a_default_acl_protects_a_service_in_a_registry_that_all_may_join() {
+    let (server, anonymous) = start_with_client().await;
+    let (zk, own) = connect_user(&server, "app", Perms::ALL).await;
+    let public = Acl::new(Perms::READ | Perms::CREATE, Id::anyone());
+    zk.create("/s", "").acl([public]).await.unwrap();
+    let registry: Registry = Registry::new(&zk.with_acl([own]), "/s");
+    let instance = ServiceInstance::new("web", "1");
+    registry.publish(instance).await.unwrap();
+    let refusal = anonymous.delete("/s/web/1").await.unwrap_err();
+    assert_eq!(refusal.kind(), ErrorKind::NoAuth);
+    registry.remove("web", "1").await.unwrap();
+}
+
+/// Creates `/q` with [`TWO_ITEMS`]. The returned client may only read and remove items.
+async fn start_with_consumer() -> (TestServer, Client) {
+    let (server, zk) = start_with_client().await;
+    zk.ensure("/q").await.unwrap();
+    zk.create(FIRST_ITEM, TWO_ITEMS).await.unwrap();
+    let consumer = Acl::new(Perms::READ | Perms::DELETE, Id::anyone());
+    zk.set_acl("/q", [consumer]).await.unwrap();
+    (server, zk)
+}
+
+#[tokio::test]
+async fn a_consumer_needs_only_the_rights_of_curators_consumer() {
+    let (_server, zk) = start_with_consumer().await;
+    zk.ensure("/q-claims").await.unwrap();
+    let read_only = Acl::new(Perms::READ, Id::anyone());
+    zk.set_acl("/", [read_only]).await.unwrap();
+    let mut deliveries = Queue::new(&zk, "/q").deliveries();
+    for item in [b"a", b"b"] {
+        let delivery = or_timeout(deliveries.next()).await.unwrap().unwrap();
+        assert_eq!(delivery.data(), item);
+        delivery.ack().await.unwrap();
+    }
+    assert!(zk.children("/q").await.unwrap().names.is_empty());
+}
+
+#[tokio::test]
+async fn a_consumer_that_may_not_add_items_can_move_one_to_the_dead_items() {
+    let (_server, zk) = start_with_consumer().await;
+    let mut numbers = Queue::<u32>::with_codec(&zk, "/q", Json).items();
+    let mut dead = Queue::new(&zk, "/q-dead").items();
+    tokio::select! {
+        item = numbers.next() => panic!("{item:?}"),
+        item = or_timeout(dead.next()) => assert_eq!(item.unwrap().unwrap(), "a"),
+    }
+}
+
+#[tokio::test]
+async fn an_item_that_may_not_be_put_back_moves_to_the_dead_items() {
+    let (_server, zk) = start_with_consumer().await;
+    for (path, expected) in [("/q", "a"), ("/q-dead", "b")] {
+        let item = or_timeout(Queue::new(&zk, path).items().next()).await;
+        assert_eq!(item.unwrap().unwrap(), expected);
+    }
+}
+
+#[tokio::test]
+async fn an_item_that_is_put_back_keeps_its_readers() {
+    let server = start_server().await;
+    let (one, own) = connect_user(&server, "one", Perms::ALL).await;
+    let (two, reader) = connect_user(&server, "two", Perms::READ).await;
+    let private = one.with_acl([own.clone()]);
+    one.ensure("/q").await.unwrap();
+    for acl in [vec![Acl::open()], vec![own, reader]] {
+        one.create(FIRST_ITEM, TWO_ITEMS).acl(acl).await.unwrap();
+        for (zk, expected) in [(&private, "a"), (&*two, "b")] {
+            let item = or_timeout(Queue::new(zk, "/q").items().next()).await;
+            assert_eq!(item.unwrap().unwrap(), expected);
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Copies an ACL that the server may have shown only in part. This module sends no request.
+//!
+//! A client without the permission ADMIN reads `user:x` in place of `user:hash`. It can copy such
+//! an entry only if it knows the identity from elsewhere: from its own ACL, or from its login.
+
+use zk_proto::{Acl, Id, Perms};
+
+/// The entries of an ACL that a client can give to another znode.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct AclCopy {
+    pub(super) entries: Vec<Acl>,
+    /// The permissions that some identity has in the source, but lacks in the copy. ADMIN does not
+    /// count, because no recipe needs it.
+    pub(super) lost_perms: Perms,
+}
+
+impl AclCopy {
+    /// `own_acl` is the ACL of the handle. `logins` is the reply to `who_am_i`.
+    pub(super) fn new(source: &[Acl], own_acl: &[Acl], logins: &[Id]) -> Self {
+        let mut entries = Vec::new();
+        let mut lost_perms = Perms::empty();
+        for entry in source {
+            if !has_hidden_hash(entry) {
+                entries.push(entry.clone());
+                continue;
+            }
+            let ids = find_identities(&entry.id, own_acl, logins);
+            // A user has two hashes while its password changes.
+            let hash_count = source.iter().filter(|other| other.id == entry.id).count();
+            if ids.len() < hash_count {
+                lost_perms |= entry.perms;
+            }
+            entries.extend(ids.into_iter().map(|id| Acl::new(entry.perms, id)));
+        }
+        lost_perms -= public_perms(&entries) | Perms::ADMIN;
+        Self {
+            entries,
+            lost_perms,
+        }
+    }
+
+    /// Returns the entries, also if some are missing. Their creator can then add the others later.
+    pub(super) fn into_private_acl(mut self) -> Vec<Acl> {
+        if self.lost_perms.is_empty() {
+            return self.entries;
+        }
+        for entry in &mut self.entries {
+            if entry.id == creator_id() {
+                entry.perms |= Perms::ADMIN;
+            }
+        }
+        // The client has read the source, so it has a login that the server did not name.
+        if !self.entries.iter().any(is_reader) {
+            self.entries.push(Acl::new(Perms::ALL, creator_id()));
+        }
+        self.entries
+    }
+}
+
+/// The identities that a hidden hash can stand for, as far as this client knows them.
+fn find_identities(hidden: &Id, own_acl: &[Acl], logins: &[Id]) -> Vec<Id> {
+    let is_match = |id: &&Id| is_same_user(id, hidden);
+    let own_ids = own_acl.iter().map(|entry| &entry.id);
+    let mut ids: Vec<Id> = own_ids.filter(is_match).cloned().collect();
+    if ids.is_empty() && logins.iter().any(|login| is_match(&login)) {
+        ids.push(creator_id());
+    }
+    ids
+}
+
+/// Whether each identity that may read `source` may also read `copy`. Hashes can be hidden.
+#[must_use]
+pub fn has_all_readers(copy: &[Acl], source: &[Acl]) -> bool {
+    let may_read_copy = |reader: &Acl| {
+        let mut readers = copy.iter().filter(|entry| is_reader(entry));
+        readers.any(|entry| entry.id == Id::anyone() || is_same_user(&entry.id, &reader.id))
+    };
+    let mut readers = source.iter().filter(|entry| is_reader(entry));
+    readers.all(may_read_copy)
+}
+
+/// Compares two identities. A hash that is hidden or missing matches each hash of its user.
+fn is_same_user(one: &Id, other: &Id) -> bool {
+    match (split_digest(one), split_digest(other)) {
+        (Some((user, None)), Some((other_user, _)))
+        | (Some((user, _)), Some((other_user, None))) => user == other_user,
+        _ => one == other,
+    }
+}
+
+/// The user of a `digest` identity, and its hash if the server has shown it.
+fn split_digest(id: &Id) -> Option<(&str, Option<&str>)> {
+    let (user, hash) = id.id.split_once(':').unwrap_or((&id.id, HIDDEN_HASH));
+    (id.scheme == "digest").then_some((user, (hash != HIDDEN_HASH).then_some(hash)))
+}
+
+pub(super) fn has_hidden_hash(entry: &Acl) -> bool {
+    matches!(split_digest(&entry.id), Some((_, None)))
+}
+
+fn is_reader(entry: &Acl) -> bool {
+    entry.perms.contains(Perms::READ)
+}
+
+/// The permissions that `acl` gives to every client.
+pub(super) fn public_perms(acl: &[Acl]) -> Perms {
+    let public = acl.iter().filter(|entry| entry.id == Id::anyone());
+    public.map(|entry| entry.perms).collect()
+}
+
+/// Stands for the authenticated identities of the client that creates the znode.
+fn creator_id() -> Id {
+    Id::new("auth", "")
+}
+
+const HIDDEN_HASH: &str = "x";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reader(digest: &str) -> Acl {
+        Acl::new(Perms::READ, Id::new("digest", digest))
+    }
+
+    #[test]
+    fn a_hidden_hash_comes_from_the_own_acl_or_from_the_login() {
+        let source = [reader("peer:x"), reader("app:x")];
+        let own_acl = [Acl::new(Perms::ALL, Id::new("digest", "peer:hash"))];
+        let copy = AclCopy::new(&source, &own_acl, &[Id::new("digest", "app")]);
+        let creator = Acl::new(Perms::READ, creator_id());
+        assert_eq!(copy.entries, [reader("peer:hash"), creator]);
+        assert!(copy.lost_perms.is_empty());
+    }
+
+    #[test]
+    fn an_unknown_hash_loses_only_the_permissions_that_are_not_public() {
+        let public = Acl::new(Perms::READ, Id::anyone());
+        let perms = Perms::READ | Perms::WRITE | Perms::ADMIN;
+        let source = [Acl::new(perms, Id::new("digest", "app:x")), public.clone()];
+        let copy = AclCopy::new(&source, &[Acl::open()], &[Id::new("sasl", "app")]);
+        assert_eq!(copy.lost_perms, Perms::WRITE);
+        assert_eq!(copy.into_private_acl(), [public]);
+    }
+
+    #[test]
+    fn the_second_password_of_a_user_counts_as_lost() {
+        let source = [reader("app:x"), reader("app:x")];
+        let copy = AclCopy::new(&source, &[reader("app:new")], &[]);
+        assert_eq!(copy.lost_perms, Perms::READ);
+    }
+
+    #[test]
+    fn readers_are_compared_by_the_hashes_that_are_visible() {
+        let copy = [reader("app:old")];
+        assert!(has_all_readers(&copy, &[reader("app:x")]));
+        assert!(has_all_readers(&[Acl::open()], &copy));
+        assert!(!has_all_readers(&copy, &[reader("app:new")]));
+        assert!(!has_all_readers(&copy, &[Acl::open()]));
+    }
+}
