@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use zk_client::{Acl, Client, ErrorKind, Id, Json, Outcome, Perms};
+use zk_recipes::queue::{QueueFormat, QueueOptions};
 use zk_recipes::{AtomicLong, Config, ConfigStore, Queue, Registry, Semaphore, ServiceInstance};
 use zk_testkit::{TestServer, client_builder};
 
@@ -169,5 +170,54 @@ async fn an_item_that_is_put_back_keeps_its_readers() {
             let item = or_timeout(Queue::new(zk, "/q").items().next()).await;
             assert_eq!(item.unwrap().unwrap(), expected);
         }
+    }
+}
+
+#[tokio::test]
+async fn the_second_login_of_a_publisher_gets_no_copy_of_the_value() {
+    let server = start_server().await;
+    let (zk, own) = connect_user(&server, "one", WITHOUT_ADMIN).await;
+    zk.create("/c", "").acl([own]).await.unwrap();
+    zk.add_auth("digest", "shared:secret").await.unwrap();
+    let store = ConfigStore::new(&zk, "/c");
+    store.publish(&1).await.unwrap();
+    store.stage(&2, 1.0).await.unwrap_err();
+    assert!(zk.children("/c").await.unwrap().names.is_empty());
+}
+
+#[tokio::test]
+async fn a_rollout_begins_again_only_if_its_acl_does_not_fit() {
+    let (server, anonymous) = start_with_client().await;
+    let (one, first) = connect_user(&server, "one", WITHOUT_ADMIN).await;
+    let (two, second) = connect_user(&server, "two", Perms::ALL).await;
+    let public = Acl::new(Perms::READ, Id::anyone());
+    let acl = [first, second.clone(), public];
+    one.create("/c", "").acl(acl).await.unwrap();
+    let stage = async |zk: &Client| {
+        ConfigStore::new(zk, "/c").stage(&1, 0.5).await.unwrap();
+        zk.get("/c/staged").await.unwrap().stat.czxid
+    };
+    let rollout = stage(&one).await;
+    assert_eq!(stage(&one).await, rollout);
+    // The first publisher could not copy the entry of the second one.
+    assert_ne!(stage(&two).await, rollout);
+
+    two.set_acl("/c", [second]).await.unwrap();
+    stage(&two).await;
+    anonymous.get("/c/staged").await.unwrap_err();
+}
+
+#[tokio::test]
+async fn kazoos_locking_queue_needs_only_the_rights_of_kazoo() {
+    let (server, consumer) = start_with_client().await;
+    let (producer, own) = connect_user(&server, "producer", Perms::ALL).await;
+    for (path, perms) in [("/cr", Perms::CREATE), ("/dr", Perms::DELETE)] {
+        let acl = [own.clone(), Acl::new(Perms::READ | perms, Id::anyone())];
+        producer.create(path, "").acl(acl).await.unwrap();
+        let options = QueueOptions::default().format(QueueFormat::KazooLocking);
+        let queue = |zk| Queue::with_options(zk, path, options.clone());
+        queue(&producer).put("job").await.unwrap();
+        let delivery = or_timeout(queue(&consumer).deliveries().next()).await;
+        delivery.unwrap().unwrap().ack().await.unwrap();
     }
 }

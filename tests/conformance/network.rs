@@ -29,6 +29,8 @@ pub(super) const REPLY_DELAY: Duration = Duration::from_secs(3);
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Fault {
     LostReply,
+    /// Like `LostReply`, but only multis and successful writes count as requests.
+    LostWriteReply,
     LateReply,
     /// The address of the connection never answers again.
     HungServer,
@@ -167,10 +169,11 @@ impl NetworkState {
             self.record_write((role, session), &request, response);
             self.collect_events(index);
         }
+        let may_have_written = code.is_ok() && request.is_write() && !request.is_sync();
         self.log.push((role, request, code));
         if role == Role::Subject && op != OpCode::PING {
             self.reply_bytes += reply.len();
-            self.inject_fault(index)?;
+            self.inject_fault(index, may_have_written)?;
         }
         self.connection(index).deliver(&reply);
         if self.is_flooded() {
@@ -179,9 +182,10 @@ impl NetworkState {
         Ok(())
     }
 
-    fn inject_fault(&mut self, index: usize) -> io::Result<()> {
+    fn inject_fault(&mut self, index: usize, may_have_written: bool) -> io::Result<()> {
         match self.fault.take() {
             None => {}
+            fault @ Some((Fault::LostWriteReply, _)) if !may_have_written => self.fault = fault,
             Some((fault, requests @ 1..)) => self.fault = Some((fault, requests - 1)),
             Some((Fault::LateReply, _)) => {
                 self.connection(index).delay = Some(Box::pin(sleep(REPLY_DELAY)));
@@ -190,7 +194,9 @@ impl NetworkState {
                 self.connection(index).delay = Some(Box::pin(sleep(Duration::MAX)));
                 self.hung_since = Some((self.connection(index).address, Instant::now()));
             }
-            Some((Fault::LostReply, _)) => return Err(io::ErrorKind::ConnectionReset.into()),
+            Some((Fault::LostReply | Fault::LostWriteReply, _)) => {
+                return Err(io::ErrorKind::ConnectionReset.into());
+            }
             Some((Fault::ExpiredSession, _)) => {
                 self.expire_subject();
                 return Err(io::ErrorKind::ConnectionReset.into());

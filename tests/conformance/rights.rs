@@ -64,9 +64,9 @@ pub(super) fn lose_each_reply_with_few_rights(cell: &mut TableCell) -> Result<Ve
         for request in 0.. {
             let has_occurred = cell.run(async |mut run| {
                 restrict(&mut run, &recipe, rights, SUBJECT).await?;
-                run_cycle_with_fault(&mut run, (Fault::LostReply, request), is_allowed).await
+                run_cycle_with_fault(&mut run, (Fault::LostWriteReply, request), is_allowed).await
             });
-            if !has_occurred.with_context(|| format!("{rights:?} at request {request}"))? {
+            if !has_occurred.with_context(|| format!("{rights:?} at write {request}"))? {
                 break;
             }
         }
@@ -80,7 +80,7 @@ async fn restrict(run: &mut TestRun, recipe: &str, rights: Rights, subject: &str
     let public = vec![Acl::new(Perms::READ, Id::anyone())];
     let without_admin = grant(Perms::ALL - Perms::ADMIN, &[PEER, subject]);
     let role = Acl::new(role_perms(run, recipe), Id::new("ip", "127.0.0.0/8"));
-    let acls = match rights {
+    let mut acls = match rights {
         Rights::RestrictedRoot => vec![public, owners],
         Rights::WithoutAdmin => vec![without_admin.clone(); 3],
         Rights::Roles => vec![
@@ -100,7 +100,12 @@ async fn restrict(run: &mut TestRun, recipe: &str, rights: Rights, subject: &str
     let operator = builder.connector(connector).connect().await?;
     let chroot = format!("{}/tree", run.root);
     let with_operator = |acl| [acl, grant(Perms::ALL, &[OPERATOR])].concat();
-    for (path, acl) in ["", "/shop", PATH].into_iter().zip(acls) {
+    let paths = ["", "/shop", PATH, "/shop/recipe/a", "/shop/recipe/b"];
+    // A `MultiLock` has a path for each of its locks.
+    if let ("MultiLock", [_, _, acl]) = (recipe, acls.as_slice()) {
+        acls.resize(paths.len(), acl.clone());
+    }
+    for (path, acl) in paths.into_iter().zip(acls) {
         let create = operator.create(format!("{chroot}{path}"), "");
         create.acl(with_operator(acl)).await?;
     }
@@ -141,20 +146,20 @@ fn role_perms(run: &TestRun, recipe: &str) -> Perms {
         }
 }
 
-/// Curator and kazoo list the children of the recipe's path. Only a fence has its marker there.
+/// Markers stay outside the recipe's path. If the ACLs allow only that path, they stay out of the
+/// directories with items, contenders, members or services, which Curator and kazoo list.
 fn check_marker_places(run: &TestRun, recipe: &str, rights: Rights) -> Result<()> {
-    let has_fence = ["Queue", "PriorityQueue", "WorkerIds"].contains(&recipe);
     let paths = run.paths();
-    let has_claims = paths.iter().any(|path| path.ends_with("/.zk-claims"));
-    if rights == Rights::OnlyPath && has_fence && (has_claims || recipe != "Queue") {
-        return Ok(());
-    }
-    // These descriptions store a value at a child of the path, so the marker is beside the value.
-    let is_beside_value = ["ChildrenCache", "TreeCache", "Fleet"].contains(&recipe);
+    let has_inner_claims = paths.iter().any(|path| path.ends_with("/.zk-claims"));
+    let may_use_path = rights == Rights::OnlyPath
+        && (has_inner_claims || RECIPES_WITH_UNLISTED_PATH.contains(&recipe));
     for path in paths {
-        let is_inside = path.contains(&format!("{PATH}/")) && path.contains(".zk-markers");
-        let is_allowed = rights == Rights::OnlyPath && is_beside_value;
-        ensure!(!is_inside || is_allowed, "{path} is a foreign child");
+        let (_, inner_path) = path.split_once(PATH).unwrap_or_default();
+        let is_allowed = may_use_path && inner_path.starts_with("/.zk-markers");
+        ensure!(
+            is_allowed || !inner_path.contains(".zk-markers"),
+            "{path} is a foreign child"
+        );
     }
     Ok(())
 }
@@ -193,6 +198,20 @@ fn grant(perms: Perms, users: &[&str]) -> Vec<Acl> {
 fn login(user: &str) -> String {
     format!("{}:secret", user.split(':').next().unwrap())
 }
+
+/// These paths have only subdirectories, or only the znodes of our own recipes.
+const RECIPES_WITH_UNLISTED_PATH: &[&str] = &[
+    "ChildrenCache",
+    "Fleet",
+    "MultiLock",
+    "Partitioner",
+    "PriorityQueue",
+    "Semaphore",
+    "TaskPool",
+    "TreeCache",
+    "TwoPhaseCommit",
+    "WorkerIds",
+];
 
 const PATH: &str = "/shop/recipe";
 

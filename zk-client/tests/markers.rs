@@ -82,6 +82,18 @@ async fn a_fixed_name_without_a_marker_has_one_owner_after_lost_replies() {
 }
 
 #[tokio::test]
+async fn a_fixed_name_that_its_creator_may_not_read_has_an_owner_after_a_lost_reply() {
+    let (_server, proxy, zk) = start_with_restricted_root().await;
+    write_once(&zk).await.unwrap();
+    let _fault = proxy.drop_reply(OpCode::CREATE2);
+    let create = zk.create("/app/member", "").ephemeral();
+    let unreadable = Acl::new(Perms::WRITE, Id::anyone());
+    let node = create.acl([unreadable]).owned().await.unwrap();
+    let stat = zk.set("/app/member", "").await.unwrap();
+    assert_eq!(node.stat().czxid, stat.czxid);
+}
+
+#[tokio::test]
 async fn a_default_acl_may_exclude_the_client_itself() {
     let server = TestServer::start().await.unwrap();
     let zk = server.client().await.unwrap();

@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use tracing::warn;
-use zk_client::ops::{AclRule, has_all_readers};
+use zk_client::ops::{AclRule, has_same_readers};
 use zk_client::{Codec, CodecError, ErrorKind, Handle, Json, Node, Txn};
 
 use super::staged::StagedValue;
@@ -202,8 +202,7 @@ impl<T, C> ConfigStore<T, C> {
         check_not_empty(&data)?;
         let data = StagedValue { share, data }.encode()?;
         loop {
-            let txn = self.prepare_stage(&data).await?;
-            let is_written = try_commit(txn).await?;
+            let is_written = self.try_stage(&data).await?;
             if is_written {
                 return Ok(());
             }
@@ -266,22 +265,26 @@ impl<T, C> ConfigStore<T, C> {
         }
     }
 
-    /// Returns the transaction that writes the staged znode for all readers of the value.
-    async fn prepare_stage(&self, data: &Bytes) -> Result<Txn> {
+    /// Writes the staged znode for the readers of the value. Returns `false` after a conflict.
+    async fn try_stage(&self, data: &Bytes) -> Result<bool> {
         self.sync().await?;
-        self.zk.ensure(&*self.path).await?;
+        // Without this child, the servers could delete a container at the end of the rollout.
+        self.zk.ensure(self.history_path()).await?;
         let staged = self.zk.get_acl(self.staged_path()).into_future();
         let mut txn = self.zk.txn();
         if let Some((staged_acl, _)) = staged.optional().await? {
             let (acl, _) = self.zk.get_acl(&*self.path).await?;
-            if has_all_readers(&staged_acl, &acl) {
-                return Ok(txn.set(self.staged_path(), data));
+            if has_same_readers(&staged_acl, &acl) {
+                match try_commit(txn.set(self.staged_path(), data)).await {
+                    Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {}
+                    is_written => return is_written,
+                }
             }
-            // The value has got another reader since the rollout began.
+            // The ACL of the staged znode does not fit, so another rollout begins.
             txn = self.prepare_withdrawal().await?;
         }
         let copy = self.zk.with_acl_of(&self.path).await?;
-        Ok(txn.op(copy.create(self.staged_path(), data)))
+        try_commit(txn.op(copy.create(self.staged_path(), data))).await
     }
 
     /// Returns the transaction that deletes the staged znode, and writes the same value again.

@@ -144,8 +144,7 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
             let writes = match zk.exists(&path).await? {
                 None => txn.create(&path, &json),
                 Some(stat) if stat.ephemeral_owner != 0 => {
-                    let instance = zk.for_recipe(&path, AclRule::Directory);
-                    let derived = instance.with_derived_acl().await?;
+                    let derived = zk.with_acl_of(&path).await?;
                     txn.delete(&path).op(derived.create(&path, &json))
                 }
                 // A new znode would have version zero, and accept a late `update` with old data.

@@ -22,7 +22,6 @@ use rand::RngExt;
 use tokio::sync::oneshot;
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
-use zk_client::ops::AclRule;
 use zk_client::{ErrorKind, Outcome};
 use zk_proto::OpCode;
 
@@ -291,12 +290,7 @@ impl ShardCursor {
         let mut cursor = Self::new(&self.all, self.may_take);
         let (sender, receiver) = oneshot::channel();
         let waiting_line_task = AbortOnDropHandle::new(tokio::spawn(async move {
-            let _first_position = cursor
-                .all
-                .own
-                .queue
-                .wait_in_line("idle", AclRule::Claims)
-                .await;
+            let _first_position = cursor.all.own.queue.wait_in_line("idle").await;
             let due = cursor.watch_all_shards(1).await;
             let sent = sender.send(due.map(|_| cursor));
             if sent.is_ok() {

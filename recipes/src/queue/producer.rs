@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio_util::task::AbortOnDropHandle;
-use zk_client::ops::AclRule;
 use zk_client::{Acl, Handle, Txn};
 
 use super::cursor::on_task_failure;
@@ -20,7 +19,7 @@ use crate::core::arguments::invalid_argument;
 use crate::core::attempts::RetryExt;
 use crate::core::lock_queue::wait_for_children;
 use crate::error::Result;
-use crate::layout::Rank;
+use crate::layout::{QueueFormat, Rank};
 
 impl QueueShard {
     /// Adds a znode for each entry, all in one transaction.
@@ -78,7 +77,7 @@ impl QueueShard {
         }
 
         let line = format!("full-{}", self.number);
-        let _first_position = self.queue.wait_in_line(&line, AclRule::Directory).await;
+        let _first_position = self.queue.wait_in_line(&line).await;
         let zk = self.queue.zk.until_answered();
         while !is_added {
             let has_room = || self.has_at_most(&zk, others_max);
@@ -111,14 +110,24 @@ impl QueueShard {
 
     /// Commits `txn`, and creates the directory if it is missing.
     async fn add_items(&self, txn: Txn) -> Result<()> {
-        let zk = self.queue.zk.retrying();
         loop {
             match txn.commit_once_without_results().await {
                 Ok(()) => return Ok(()),
-                Err(error) if is_missing(&error) => zk.ensure(self.items_path()).await?,
+                Err(error) if is_missing(&error) => self.create_directories().await?,
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    async fn create_directories(&self) -> Result<()> {
+        let options = &self.queue.options;
+        self.queue.zk.retrying().ensure(self.items_path()).await?;
+        // kazoo's producers create this directory too, so its consumers need no right to do so.
+        if options.format == QueueFormat::KazooLocking && options.claims.is_none() {
+            let zk = self.claims_handle().retrying();
+            zk.ensure(self.claims_path()).await?;
+        }
+        Ok(())
     }
 
     async fn has_at_most(&self, zk: &Handle, items: usize) -> Result<bool> {

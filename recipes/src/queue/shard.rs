@@ -179,8 +179,11 @@ impl QueueState {
     ///
     /// A line is a lock. Only its holder watches the items, so a change wakes one client instead of
     /// all. A line only saves work: a client outside the line watches the items itself.
-    pub(super) async fn wait_in_line(&self, name: &str, rule: AclRule) -> Option<HeldNodes> {
-        let zk = self.zk.until_answered().for_recipe(&self.path, rule);
+    pub(super) async fn wait_in_line(&self, name: &str) -> Option<HeldNodes> {
+        let zk = self
+            .zk
+            .until_answered()
+            .for_recipe(&self.path, AclRule::Claims);
         let name = format!("{name}{}", self.path.replace('/', "|"));
         let wait = async {
             let path = child_path(self.locate_lines(&zk).await?, &name);

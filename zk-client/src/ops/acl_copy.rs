@@ -12,10 +12,13 @@ pub(super) struct AclCopy {
     /// The permissions that some identity has in the source, but lacks in the copy. ADMIN does not
     /// count, because no recipe needs it.
     pub(super) lost_perms: Perms,
+    /// Whether the entry for the creator also covers other logins of the client, although the ACL
+    /// of the handle does not trust them.
+    pub(super) has_other_logins: bool,
 }
 
 impl AclCopy {
-    /// `own_acl` is the ACL of the handle. `logins` is the reply to `who_am_i`.
+    /// `own_acl` is the ACL of the handle. `logins` are its authenticated identities.
     pub(super) fn new(source: &[Acl], own_acl: &[Acl], logins: &[Id]) -> Self {
         let mut entries = Vec::new();
         let mut lost_perms = Perms::empty();
@@ -33,7 +36,9 @@ impl AclCopy {
             entries.extend(ids.into_iter().map(|id| Acl::new(entry.perms, id)));
         }
         lost_perms -= public_perms(&entries) | Perms::ADMIN;
+        let has_creator = |acl: &[Acl]| acl.iter().any(|entry| entry.id == creator_id());
         Self {
+            has_other_logins: logins.len() > 1 && has_creator(&entries) && !has_creator(own_acl),
             entries,
             lost_perms,
         }
@@ -68,15 +73,19 @@ fn find_identities(hidden: &Id, own_acl: &[Acl], logins: &[Id]) -> Vec<Id> {
     ids
 }
 
-/// Whether each identity that may read `source` may also read `copy`. Hashes can be hidden.
+/// Whether two ACLs let the same identities read, as far as their visible hashes show.
 #[must_use]
-pub fn has_all_readers(copy: &[Acl], source: &[Acl]) -> bool {
-    let may_read_copy = |reader: &Acl| {
-        let mut readers = copy.iter().filter(|entry| is_reader(entry));
-        readers.any(|entry| entry.id == Id::anyone() || is_same_user(&entry.id, &reader.id))
+pub fn has_same_readers(one: &[Acl], other: &[Acl]) -> bool {
+    let is_public = |acl| public_perms(acl).contains(Perms::READ);
+    if is_public(one) && is_public(other) {
+        return true;
+    }
+    let count_entries = |acl: &[Acl], id: &Id| {
+        let readers = acl.iter().filter(|entry| is_reader(entry));
+        readers.filter(|entry| is_same_user(&entry.id, id)).count()
     };
-    let mut readers = source.iter().filter(|entry| is_reader(entry));
-    readers.all(may_read_copy)
+    let mut ids = one.iter().chain(other).map(|entry| &entry.id);
+    ids.all(|id| count_entries(one, id) == count_entries(other, id))
 }
 
 /// Compares two identities. A hash that is hidden or missing matches each hash of its user.
@@ -109,7 +118,7 @@ pub(super) fn public_perms(acl: &[Acl]) -> Perms {
 }
 
 /// Stands for the authenticated identities of the client that creates the znode.
-fn creator_id() -> Id {
+pub(super) fn creator_id() -> Id {
     Id::new("auth", "")
 }
 
@@ -153,9 +162,12 @@ mod tests {
     #[test]
     fn readers_are_compared_by_the_hashes_that_are_visible() {
         let copy = [reader("app:old")];
-        assert!(has_all_readers(&copy, &[reader("app:x")]));
-        assert!(has_all_readers(&[Acl::open()], &copy));
-        assert!(!has_all_readers(&copy, &[reader("app:new")]));
-        assert!(!has_all_readers(&copy, &[Acl::open()]));
+        assert!(has_same_readers(&copy, &[reader("app:x")]));
+        assert!(!has_same_readers(
+            &copy,
+            &[reader("app:x"), reader("app:x")]
+        ));
+        assert!(!has_same_readers(&copy, &[reader("app:new")]));
+        assert!(!has_same_readers(&copy, &[Acl::open()]));
     }
 }

@@ -14,7 +14,7 @@
 
 use tracing::warn;
 use zk_proto::path::parent_of;
-use zk_proto::{Acl, OpCode, Perms};
+use zk_proto::{Acl, Id, OpCode, Perms};
 
 use super::acl_copy::{AclCopy, has_hidden_hash, public_perms};
 use crate::error::{Error, ErrorKind, Result};
@@ -25,7 +25,7 @@ use crate::handle::Handle;
 pub enum AclRule {
     /// Directories and flags, as Curator and kazoo create them. They reveal no protected data.
     Directory,
-    /// A directory in which the consumers of a queue coordinate.
+    /// A directory in which the clients of a queue coordinate.
     Claims,
     /// Znodes with the application's data, such as revisions and tasks, and their directories.
     Records,
@@ -53,6 +53,8 @@ impl AclRule {
             Self::Directory if is_creator => perms | USER_PERMS,
             // An identity that may delete items is a consumer.
             Self::Claims | Self::DeadItems if perms.contains(Perms::DELETE) => perms | USER_PERMS,
+            // Such a producer can wait in a line. In kazoo's `LockingQueue`, it can also consume.
+            Self::Claims if is_creator && perms.contains(Perms::READ) => perms | USER_PERMS,
             // This identity can replace the data anyway. No identity gains READ.
             Self::Records if is_creator && perms.intersects(changes) => perms | changes,
             _ => perms,
@@ -69,7 +71,7 @@ impl Handle {
     /// and give nobody more. If `source` does not exist, the handle keeps its ACL.
     ///
     /// Servers show the hashes of `digest` entries only to a client with the permission ADMIN.
-    /// Another client knows its own identity, and the identities in the ACL of its handle.
+    /// Another client knows its login if it has only one, and the identities in the ACL of its handle.
     ///
     /// # Errors
     /// [`ErrorKind::NoAuth`] if the server hides the ACL, or the hash of an unknown reader.
@@ -78,10 +80,8 @@ impl Handle {
             return Ok(self.clone());
         };
         let copy = self.copy_acl(&acl).await?;
-        if copy.lost_perms.contains(Perms::READ) {
-            let path = Some(source.to_owned());
-            let error = Error::not_applied(OpCode::GET_ACL, path, ErrorKind::NoAuth);
-            return Err(error.with_hint(HIDDEN_HASH_HINT));
+        if copy.lost_perms.contains(Perms::READ) || copy.has_other_logins {
+            return Err(hidden_hash_error(source));
         }
         Ok(self.with_acl(copy.entries))
     }
@@ -120,7 +120,9 @@ impl Handle {
         }
 
         let copy = self.copy_acl(&acl).await?;
-        if copy.lost_perms.is_empty() {
+        if copy.has_other_logins && rule == AclRule::Records {
+            Err(hidden_hash_error(source))
+        } else if copy.lost_perms.is_empty() {
             Ok(self.with_acl(copy.entries))
         } else if rule.protects_data() {
             self.warn_about_hidden_acl(source, "other users cannot access the recipe's data");
@@ -141,14 +143,19 @@ impl Handle {
     pub(super) async fn copy_acl(&self, source: &[Acl]) -> Result<AclCopy> {
         let mut logins = Vec::new();
         if source.iter().any(has_hidden_hash) {
-            match self.who_am_i().await {
-                Ok(ids) => logins = ids,
-                // Apache's server has this request since version 3.7.
-                Err(error) if error.kind() == ErrorKind::Unimplemented => {}
-                Err(error) => return Err(error),
-            }
+            logins = self.read_logins().await?;
         }
         Ok(AclCopy::new(source, self.acl(), &logins))
+    }
+
+    /// Returns the identities that the client has proved, without their hashes.
+    pub(super) async fn read_logins(&self) -> Result<Vec<Id>> {
+        match self.who_am_i().await {
+            Ok(ids) => Ok(ids.into_iter().filter(|id| id.scheme != "ip").collect()),
+            // Apache's server has this request since version 3.7.
+            Err(error) if error.kind() == ErrorKind::Unimplemented => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
     }
 
     fn warn_about_hidden_acl(&self, path: &str, consequence: &'static str) {
@@ -156,6 +163,11 @@ impl Handle {
             warn!(target: "zk_client", path, "{consequence}: {HIDDEN_HASH_HINT}");
         }
     }
+}
+
+fn hidden_hash_error(source: &str) -> Error {
+    let path = Some(source.to_owned());
+    Error::not_applied(OpCode::GET_ACL, path, ErrorKind::NoAuth).with_hint(HIDDEN_HASH_HINT)
 }
 
 /// All permissions that a recipe can need.

@@ -21,7 +21,7 @@ use super::pending::{OverloadPolicy, Pending};
 use super::retry::{Deadline, Retry, RetryPolicy};
 use super::txn::TxnOp;
 use crate::error::{ErrorKind, Outcome, Result};
-use crate::handle::SessionRef;
+use crate::handle::{Handle, SessionRef};
 use crate::state::State;
 
 /// Starts the first commit at once, and the others when the future is polled.
@@ -91,7 +91,9 @@ async fn write_znode(create: &Create, session: &SessionRef) -> Result<(Zxid, i64
     check_preconditions(create, session).await?;
 
     let txn = session.txn().op(TxnOp(Ok(prepared.into_op())));
-    let mut retry = Retry::new(session, create.timeout);
+    // This create can do without a key, so it does not guess which ancestor no library lists.
+    let zk = session.with_deepest_marker_parent(session.deepest_marker_parent().unwrap_or("/"));
+    let mut retry = Retry::new(&zk, create.timeout);
     if let Some(applied) = txn.apply_with_key(&mut retry).await? {
         let key = applied.into_key_stat()?;
         return Ok((key.mzxid, key.mtime));
@@ -109,8 +111,9 @@ async fn create_without_key(
     // No time limit may end the search, or the znode could stay without an owner.
     let reader = zk.with_retry(RetryPolicy::until_answered());
     let old_czxid = match reader.exists(&create.path).await {
-        // The create finds this znode too.
-        Err(error) if error.kind() == ErrorKind::NoAuth => None,
+        Err(error) if error.kind() == ErrorKind::NoAuth => {
+            return Err(create.not_applied_error(ErrorKind::NodeExists));
+        }
         stat => stat?.map(|stat| stat.czxid),
     };
     let is_own =
@@ -124,18 +127,28 @@ async fn create_without_key(
             Err(error) => error,
         };
         if error.outcome() == Outcome::Unknown {
-            let search = async {
-                // The present server may be behind the one that received the create.
-                reader.sync(&create.path).await?;
-                reader.exists(&create.path).await
-            };
-            match search.await {
+            match read_after_lost_reply(&reader, &create.path).await {
                 Ok(Some(stat)) if is_own(&stat) => return Ok(stat),
                 Ok(_) => {}
                 Err(error) => return Err(error.with_outcome(Outcome::Unknown)),
             }
         }
         retry.pause(error.with_outcome(Outcome::NotApplied)).await?;
+    }
+}
+
+/// An owner needs the czxid of its znode. So this deletes an own znode that it may not read.
+async fn read_after_lost_reply(zk: &Handle, path: &str) -> Result<Option<Stat>> {
+    // The present server may be behind the one that received the create.
+    zk.sync(path).await?;
+    match zk.exists(path).await {
+        Err(error) if error.kind() == ErrorKind::NoAuth => {
+            if zk.get_ephemerals(path).await?.iter().any(|own| own == path) {
+                zk.without_retry().delete(path).await?;
+            }
+            Ok(None)
+        }
+        stat => stat,
     }
 }
 

@@ -16,7 +16,7 @@
 use zk_proto::path::{join, parent_of};
 use zk_proto::{Acl, OpCode, Perms};
 
-use super::acl_copy::public_perms;
+use super::acl_copy::{creator_id, public_perms};
 use super::create::Parents;
 use super::derived_acl::USER_PERMS;
 use super::owned::OwnedNode;
@@ -131,7 +131,10 @@ impl Handle {
         let parent = match self.get_acl(parent_of(directory)).await {
             Ok((acl, _)) => self.copy_acl(&acl).await?.into_private_acl(),
             Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NoAuth) => {
-                return Ok(self.acl().to_vec());
+                if self.read_logins().await?.is_empty() {
+                    return Ok(self.acl().to_vec());
+                }
+                vec![Acl::new(Perms::ALL, creator_id())]
             }
             Err(error) => return Err(error),
         };

@@ -25,7 +25,7 @@ mod watch;
 mod write;
 
 #[doc(hidden)]
-pub use acl_copy::has_all_readers;
+pub use acl_copy::has_same_readers;
 pub use admin::{AllChildrenNumber, GetConfig, GetEphemerals, ReadSnapshot, Reconfig, WhoAmI};
 pub use create::{Create, CreateOwned, Created, Parents};
 #[doc(hidden)]
