@@ -7,7 +7,7 @@ use std::ops::Range;
 use tokio::net::TcpSocket;
 
 /// These ports are below the default ephemeral ports of Linux, macOS and Windows.
-const PORTS: Range<u16> = 10_000..30_000;
+pub(crate) const PORTS: Range<u16> = 10_000..30_000;
 const ATTEMPTS_MAX: usize = 1_000;
 
 /// A free TCP port, on which a server can start and restart. While this value exists, no other
@@ -48,7 +48,7 @@ impl ReservedPort {
         self.number
     }
 
-    fn reserve(number: u16) -> io::Result<Self> {
+    pub(crate) fn reserve(number: u16) -> io::Result<Self> {
         let reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, number))?;
         // macOS reports a conflict only with a socket on the same address.
         for address in [Ipv4Addr::UNSPECIFIED, Ipv4Addr::LOCALHOST] {

@@ -68,7 +68,7 @@ impl Builder {
     /// Starts the ensemble, and returns when all servers serve clients.
     ///
     /// # Errors
-    /// [`Error::Docker`], and [`Error::NotServing`] after a minute.
+    /// [`Error::Docker`], [`Error::NoFreePort`], and [`Error::NotServing`] after a minute.
     pub async fn start(self) -> Result<Ensemble, Error> {
         Ensemble::start(self).await
     }

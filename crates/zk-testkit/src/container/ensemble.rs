@@ -6,13 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use testcontainers::{ContainerRequest, Image, ImageExt};
+use testcontainers::bollard::query_parameters::RemoveContainerOptionsBuilder;
+use testcontainers::core::client::ClientError;
+use testcontainers::{ContainerRequest, Image, ImageExt, TestcontainersError};
 use tokio::time::{sleep, timeout};
 use zk_client::Client;
 
 use super::builder::ImageName;
+use super::engine::EngineHost;
 use super::network::Network;
-use super::{Builder, Container, Error, POLL_INTERVAL, ZooKeeper};
+use super::{Builder, Container, ENSEMBLE_LABEL, Error, POLL_INTERVAL, ZooKeeper};
+use crate::ReservedPort;
 use crate::raw::send_four_letter_word_async;
 
 /// Java servers take seconds to start, and longer on a busy machine.
@@ -23,9 +27,13 @@ const SRVR_TIMEOUT: Duration = Duration::from_secs(1);
 /// An ensemble of servers in containers, on a network of its own. See the [module](super).
 #[derive(Debug)]
 pub struct Ensemble {
-    network: Arc<Network>,
+    engine_host: EngineHost,
     settings: Builder,
+    // Fields drop in this order. The next ensemble on this subnet must find the ports free.
     servers: BTreeMap<u8, ServerContainer>,
+    /// The published client ports. A server keeps its port when it gets another container.
+    ports: BTreeMap<u8, ReservedPort>,
+    network: Arc<Network>,
 }
 
 #[derive(Debug)]
@@ -42,19 +50,23 @@ impl Ensemble {
     }
 
     pub(super) async fn start(settings: Builder) -> Result<Self, Error> {
+        let network = Network::create(settings.tools_image.clone()).await?;
         let mut ensemble = Self {
-            network: Arc::new(Network::create(settings.tools_image.clone()).await?),
+            engine_host: EngineHost::detect(&settings.image, &network.name).await?,
+            network: Arc::new(network),
+            ports: BTreeMap::new(),
             servers: BTreeMap::new(),
             settings,
         };
         let ids: Vec<_> = (1..=ensemble.settings.server_count).collect();
-        let image = &ensemble.settings.image;
         let starts = ids
             .iter()
-            .map(|&id| ensemble.start_server(id, &ids, image, None));
+            .map(|&id| ensemble.start_server_on_free_port(id, &ids));
         // `try_join_all` would cancel the other starts, which leaves their containers behind.
-        for (&id, server) in ids.iter().zip(join_all(starts).await) {
-            ensemble.servers.insert(id, server?);
+        for (&id, result) in ids.iter().zip(join_all(starts).await) {
+            let (server, port) = result?;
+            ensemble.servers.insert(id, server);
+            ensemble.ports.insert(id, port);
         }
         ensemble.wait_until_serving(&ids).await?;
         Ok(ensemble)
@@ -75,21 +87,35 @@ impl Ensemble {
         &self.server_entry(id).container
     }
 
-    /// The client port of a server. The host and all containers of the network can connect to it.
+    /// The client port of a server, for the test process. It is a published port on the engine's
+    /// host, and it stays the same after each fault, restart and upgrade.
+    ///
+    /// # Panics
+    /// If there never was a server with this id.
     #[must_use]
     pub fn address(&self, id: u8) -> SocketAddr {
+        let port = self.ports.get(&id);
+        let port = port.unwrap_or_else(|| panic!("there is no server {id}"));
+        (self.engine_host.address(), port.number()).into()
+    }
+
+    /// The client ports of all servers, for the test process: `127.0.0.1:10000,127.0.0.1:10001`.
+    #[must_use]
+    pub fn connect_string(&self) -> String {
+        join_addresses(self.servers.keys().map(|&id| self.address(id)))
+    }
+
+    /// The client port of a server, for containers on the ensemble's network.
+    #[must_use]
+    pub fn internal_address(&self, id: u8) -> SocketAddr {
         (self.network.server_address(id), ZooKeeper::CLIENT_PORT).into()
     }
 
-    /// The client ports of all servers, as clients expect them:
+    /// The client ports of all servers, for containers on the ensemble's network:
     /// `198.18.0.101:2181,198.18.0.102:2181`.
     #[must_use]
-    pub fn connect_string(&self) -> String {
-        let addresses = self
-            .ids()
-            .into_iter()
-            .map(|id| self.address(id).to_string());
-        addresses.collect::<Vec<_>>().join(",")
+    pub fn internal_connect_string(&self) -> String {
+        join_addresses(self.servers.keys().map(|&id| self.internal_address(id)))
     }
 
     /// A client of all servers, with the default settings.
@@ -102,6 +128,9 @@ impl Ensemble {
 
     /// The role of a server, such as `leader`; `None` if it does not serve clients.
     pub async fn role(&self, id: u8) -> Option<String> {
+        if !self.servers.contains_key(&id) {
+            return None;
+        }
         let answer = timeout(
             SRVR_TIMEOUT,
             send_four_letter_word_async(self.address(id), "srvr"),
@@ -155,8 +184,8 @@ impl Ensemble {
         }
     }
 
-    /// Cuts all connections between a server and the other servers, in both directions. Clients on
-    /// the host can still reach every server.
+    /// Cuts all connections between a server and the other servers, in both directions. The test
+    /// process can still reach every server.
     ///
     /// # Errors
     /// [`Error::Docker`].
@@ -195,7 +224,10 @@ impl Ensemble {
         let old = self.server(id);
         old.stop().await?;
         let (ids, image) = (self.ids(), ImageName::new(image, tag));
-        let new = self.start_server(id, &ids, &image, Some(old.id())).await?;
+        let port = self.address(id).port();
+        let new = self
+            .start_server(id, port, &ids, &image, Some(old.id()))
+            .await?;
         self.servers.insert(id, new);
         Ok(())
     }
@@ -210,7 +242,8 @@ impl Ensemble {
     pub async fn restart_without_data(&mut self, id: u8) -> Result<(), Error> {
         let (ids, image) = (self.ids(), self.server_entry(id).image.clone());
         self.remove_server(id);
-        let server = self.start_server(id, &ids, &image, None).await?;
+        let port = self.address(id).port();
+        let server = self.start_server(id, port, &ids, &image, None).await?;
         self.servers.insert(id, server);
         Ok(())
     }
@@ -220,12 +253,13 @@ impl Ensemble {
     /// `reconfigEnabled=true`.
     ///
     /// # Errors
-    /// [`Error::Docker`].
+    /// [`Error::Docker`] and [`Error::NoFreePort`].
     pub async fn add_server(&mut self) -> Result<u8, Error> {
         let id = self.ids().last().map_or(1, |last| last + 1);
-        let (ids, image) = ([self.ids(), vec![id]].concat(), &self.settings.image);
-        let server = self.start_server(id, &ids, image, None).await?;
+        let ids = [self.ids(), vec![id]].concat();
+        let (server, port) = self.start_server_on_free_port(id, &ids).await?;
         self.servers.insert(id, server);
+        self.ports.insert(id, port);
         Ok(id)
     }
 
@@ -237,13 +271,13 @@ impl Ensemble {
     /// The line of a server in `zoo.cfg`, such as `server.1=198.18.0.101:2888:3888;2181`.
     #[must_use]
     pub fn server_line(&self, id: u8) -> String {
-        let address = self.address(id);
+        let address = self.internal_address(id);
         format!("server.{id}={}:2888:3888;{}", address.ip(), address.port())
     }
 
     /// Starts any image of `testcontainers` on the ensemble's network, such as an application or
     /// its database. The variable `ZK_SERVER` contains the
-    /// [`connect_string`](Self::connect_string).
+    /// [`internal_connect_string`](Self::internal_connect_string).
     ///
     /// # Errors
     /// [`Error::Docker`].
@@ -251,7 +285,7 @@ impl Ensemble {
         &self,
         request: impl Into<ContainerRequest<I>>,
     ) -> Result<Container<I>, Error> {
-        let request = request.with_env_var("ZK_SERVER", self.connect_string());
+        let request = request.with_env_var("ZK_SERVER", self.internal_connect_string());
         Container::start_on_network(&self.network, request, None).await
     }
 
@@ -267,10 +301,29 @@ impl Ensemble {
         entry.unwrap_or_else(|| panic!("there is no server {id}"))
     }
 
+    /// A port that is free on this machine may be taken on the engine. Only a start shows that.
+    async fn start_server_on_free_port(
+        &self,
+        id: u8,
+        member_ids: &[u8],
+    ) -> Result<(ServerContainer, ReservedPort), Error> {
+        let image = &self.settings.image;
+        loop {
+            let port = self.network.reserve_port()?;
+            let start = self.start_server(id, port.number(), member_ids, image, None);
+            match start.await {
+                Ok(server) => return Ok((server, port)),
+                Err(error) if is_port_conflict(&error, port.number()) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
     /// `volumes_from` is the id of a container whose data the server takes over.
     async fn start_server(
         &self,
         id: u8,
+        port: u16,
         member_ids: &[u8],
         image: &ImageName,
         volumes_from: Option<&str>,
@@ -278,35 +331,71 @@ impl Ensemble {
         let fixed_address = Some(self.network.server_address(id));
         let server_lines: Vec<_> = member_ids.iter().map(|&id| self.server_line(id)).collect();
         let volumes_from = volumes_from.map(|container| vec![container.to_owned()]);
+        let client_port = format!("{}/tcp", ZooKeeper::CLIENT_PORT);
+        // Docker would choose another port at each start and each reconnect.
+        let bindings = vec![self.engine_host.port_binding(port)];
+        let port_bindings = [(client_port, Some(bindings))];
+        // During an upgrade, a server has two containers.
+        let container_name = format!("{ENSEMBLE_LABEL}-zoo{id}-{:016x}", rand::random::<u64>());
         let mut request = ZooKeeper { fixed_address }
             .with_name(&image.name)
             .with_tag(&image.tag)
+            .with_container_name(&container_name)
             .with_hostname(format!("zoo{id}"))
             .with_env_var("ZOO_MY_ID", id.to_string())
             .with_env_var("ZOO_SERVERS", server_lines.join(" "))
             .with_env_var("ZOO_CFG_EXTRA", self.settings.config_lines.join(" "))
             .with_env_var("ZOO_STANDALONE_ENABLED", "false")
-            // All clients on the host have the same address.
+            // All clients of the test process have the same address.
             .with_env_var("ZOO_MAX_CLIENT_CNXNS", "0")
             .with_env_var("ZOO_4LW_COMMANDS_WHITELIST", "*")
             .with_host_config_modifier(move |host| {
                 host.volumes_from.clone_from(&volumes_from);
                 host.publish_all_ports = Some(false);
+host.port_bindings = Some(port_bindings.clone().into());
             });
         for (name, value) in &self.settings.env {
             request = request.with_env_var(name, value);
         }
+        let container = Container::start_on_network(&self.network, request, fixed_address).await;
+        if container.is_err() {
+            self.remove_failed_container(&container_name).await;
+        }
         Ok(ServerContainer {
-            container: Container::start_on_network(&self.network, request, fixed_address).await?,
+            container: container?,
             image: image.clone(),
         })
+    }
+
+    /// `testcontainers` leaves a container behind if the engine creates it but cannot start it.
+    async fn remove_failed_container(&self, name: &str) {
+        let options = RemoveContainerOptionsBuilder::new().force(true).v(true);
+        let docker = &self.network.docker;
+        // After other failures, there is no such container.
+        let _ = docker.remove_container(name, Some(options.build())).await;
     }
 
     async fn not_serving_error(&self, id: u8) -> Error {
         Error::NotServing {
             server: id,
+            address: self.address(id),
             seconds: SERVING_TIMEOUT.as_secs(),
             log: self.server(id).log_tail().await,
         }
+    }
+}
+
+fn join_addresses(addresses: impl Iterator<Item = SocketAddr>) -> String {
+    let addresses: Vec<_> = addresses.map(|address| address.to_string()).collect();
+    addresses.join(",")
+}
+
+/// Engines have no status code for a port conflict. Their messages differ, but name the port.
+fn is_port_conflict(error: &Error, port: u16) -> bool {
+    match error {
+        Error::Docker(TestcontainersError::Client(ClientError::StartContainer(cause))) => {
+            cause.to_string().contains(&format!(":{port}"))
+        }
+        _ => false,
     }
 }

@@ -81,6 +81,9 @@ impl<I: Image> Container<I> {
 
     /// Removes the container from the network, as if its cable were pulled.
     ///
+    /// Docker also withdraws the published ports, so the test process may see its connections
+    /// close. For a server that keeps them open and sends nothing, use `pause`.
+    ///
     /// # Errors
     /// [`Error::Docker`].
     pub async fn disconnect(&self) -> Result<(), Error> {
@@ -92,8 +95,8 @@ impl<I: Image> Container<I> {
         Ok(docker.disconnect_network(network, request).await?)
     }
 
-    /// Ends a [`disconnect`](Self::disconnect). A server keeps its address. An application may get
-    /// another one, as after a restart.
+    /// Ends a [`disconnect`](Self::disconnect). A server keeps its address and its published port.
+    /// An application may get another address, as after a restart.
     ///
     /// # Errors
     /// [`Error::Docker`].
@@ -115,7 +118,7 @@ impl<I: Image> Container<I> {
     /// Drops everything that this container sends to another one. The other direction still works.
     ///
     /// Lasts until [`stop_dropping_packets`](Self::stop_dropping_packets), or until the container
-    /// restarts. The host can still reach both.
+    /// restarts. The test process can still reach both.
     ///
     /// # Errors
     /// [`Error::Docker`].

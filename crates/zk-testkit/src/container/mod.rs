@@ -22,9 +22,24 @@
 //! # What it needs
 //!
 //! - A Docker engine at `DOCKER_HOST`, or at the local socket. It pulls missing images.
-//! - For an ensemble: Linux, where the host can connect to the addresses of containers.
+//!   The engine can be Docker Desktop, rootless, or on another machine.
 //! - For [`Container::drop_packets_to`], an image with the tool `arp`, such as `busybox`: see
 //!   [`Builder::network_tools_image`].
+//!
+//! # Addresses
+//!
+//! The test process needs no route to the containers. Each server publishes its client port on the
+//! engine's host, and [`Ensemble::connect_string`] lists these ports. Other containers use
+//! [`Ensemble::internal_connect_string`].
+//!
+//! A local engine publishes the ports on `127.0.0.1`. A remote engine publishes them on all its
+//! addresses, and its firewall must allow the ports 10000 to 26383. Each ensemble has 32 of these
+//! ports, and uses one for each server that it starts or adds.
+//!
+//! `/zookeeper/config` lists the internal addresses. Without a route to them, a client with
+//! `follow_members` reaches only the servers of its connect string.
+//!
+//! # Cleanup
 //!
 //! Dropping an [`Ensemble`] removes its containers, their volumes and the network. Like all
 //! containers of `testcontainers`, it must be dropped inside a tokio runtime.
@@ -37,11 +52,13 @@
 //! ```
 
 mod builder;
+mod engine;
 mod ensemble;
 mod handle;
 mod image;
 mod network;
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use testcontainers::{TestcontainersError, bollard};
@@ -63,11 +80,24 @@ pub enum Error {
     /// The Docker engine rejected a request, or cannot be reached.
     #[error("Docker: {0}")]
     Docker(#[from] TestcontainersError),
-    /// A server did not serve clients in time. Contains the end of its log.
-    #[error("server {server} does not serve clients after {seconds} s:\n{log}")]
+    /// All ports that this ensemble can publish are taken.
+    #[error("no port from {first} to {last} is left for a server: free some, or use fewer servers")]
+    NoFreePort {
+        /// The first port of the ensemble.
+        first: u16,
+        /// The last port of the ensemble.
+        last: u16,
+    },
+    /// A server did not serve clients in time, or the test process cannot reach its port.
+    #[error(
+        "server {server} does not serve clients at {address} after {seconds} s; if its log shows \
+         no problem, check that this process can reach that address:\n{log}"
+    )]
     NotServing {
         /// The id of the server.
         server: u8,
+        /// Its published client port.
+        address: SocketAddr,
         /// The time that it had.
         seconds: u64,
         /// The last lines of its log.

@@ -1,6 +1,7 @@
 //! The network of an ensemble. `testcontainers` cannot choose a subnet, which fixed addresses need.
 
 use std::net::Ipv4Addr;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use testcontainers::TestcontainersError;
 use testcontainers::bollard::Docker;
@@ -10,10 +11,14 @@ use testcontainers::core::client::docker_client_instance;
 
 use super::builder::ImageName;
 use super::{ENSEMBLE_LABEL, Error, block_on_other_thread};
+use crate::port::{PORTS, ReservedPort};
 
 /// The number of subnets with 256 addresses in 198.18.0.0/15. This range is reserved for tests of
 /// networks (RFC 2544).
 const SUBNET_COUNT: u32 = 512;
+/// Each subnet has its own range of published ports. Docker frees the port of a stopped server, but
+/// keeps the subnet. So no other ensemble takes that port, even from another machine.
+const PORTS_PER_SUBNET: u16 = 32;
 /// Docker gives the lowest free addresses to other containers, so the servers use higher ones.
 const SERVER_ADDRESS_OFFSET: u8 = 100;
 
@@ -24,6 +29,8 @@ pub(super) struct Network {
     pub(super) name: String,
     pub(super) tools_image: ImageName,
     subnet: Ipv4Addr,
+    first_port: u16,
+    tried_port_count: AtomicUsize,
 }
 
 impl Network {
@@ -42,11 +49,14 @@ impl Network {
                 .await
             {
                 Ok(_) => {
+                    let index = u16::try_from(index).expect("the index is below SUBNET_COUNT");
                     return Ok(Self {
                         docker,
                         name,
                         tools_image,
                         subnet,
+                        first_port: PORTS.start + index * PORTS_PER_SUBNET,
+                        tried_port_count: AtomicUsize::new(0),
                     });
                 }
                 // Another network has the subnet (403) or the name (409).
@@ -62,6 +72,22 @@ impl Network {
     pub(super) fn server_address(&self, id: u8) -> Ipv4Addr {
         let [a, b, c, _] = self.subnet.octets();
         Ipv4Addr::new(a, b, c, SERVER_ADDRESS_OFFSET + id)
+    }
+
+    /// Reserves the subnet's next port that is free on this machine. No port is returned twice, so
+    /// the clients of a removed server never reach another server.
+    pub(super) fn reserve_port(&self) -> Result<ReservedPort, Error> {
+        let first = self.first_port;
+        let last = first + PORTS_PER_SUBNET - 1;
+        loop {
+            let index = self.tried_port_count.fetch_add(1, Ordering::Relaxed);
+            let Some(number) = (first..=last).nth(index) else {
+                return Err(Error::NoFreePort { first, last });
+            };
+            if let Ok(port) = ReservedPort::reserve(number) {
+                return Ok(port);
+            }
+        }
     }
 }
 
