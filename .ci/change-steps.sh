@@ -82,7 +82,7 @@ check_platforms() {
 }
 
 check_testkit() {
-    install_debian_packages jq libgssapi-krb5-2
+    install_debian_packages iproute2 jq libgssapi-krb5-2 nftables python3
     trap remove_test_containers EXIT
     tests/application/check
 }

@@ -52,7 +52,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
       - run: cargo test --locked --no-fail-fast
 
-  # This runner cannot start Linux containers, so the test with a container is only linked.
+  # This runner cannot start Linux containers, so the tests with containers are only linked.
   windows:
     runs-on: windows-2025
     timeout-minutes: 60

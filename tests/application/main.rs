@@ -1,5 +1,8 @@
 //! Each feature of the test kit works alone, and leaves the crypto provider to the application.
 
+#[cfg(feature = "container")]
+mod in_containers;
+
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 use zk_client::Client;
@@ -60,13 +63,5 @@ async fn a_server_without_tls_refuses_its_settings_and_names_the_feature() {
 async fn a_secured_ensemble_uses_the_provider_of_the_application() -> TestResult {
     use_rustls();
     let ensemble = zk_testkit::Ensemble::builder(3).secured().start().await?;
-    run_application(&ensemble.client().await?).await
-}
-
-#[cfg(feature = "container")]
-#[tokio::test(flavor = "multi_thread")]
-async fn the_application_works_with_an_ensemble_in_containers() -> TestResult {
-    let builder = zk_testkit::container::Ensemble::builder().image("zk-server", "latest");
-    let ensemble = builder.servers(3).start().await?;
     run_application(&ensemble.client().await?).await
 }

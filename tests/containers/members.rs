@@ -104,6 +104,7 @@ async fn wait_for_other_leader(ensemble: &Ensemble, old: u8) -> u8 {
     leader.expect("the other servers elect a leader")
 }
 
+/// The members have internal addresses, so this test needs a route to the containers.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_outside_follows_while_the_ensemble_grows_to_five_and_shrinks_to_three() {
     let settings = ensemble_builder().config_line("reconfigEnabled=true");
