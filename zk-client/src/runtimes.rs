@@ -26,8 +26,7 @@ impl BackgroundRuntimes {
                 recipes: start_thread("zk-recipes"),
                 exit: CancellationToken::new(),
             };
-            let is_registered = shutdown_hooks::add_shutdown_hook(close_sessions);
-            assert!(is_registered, "the system can register an exit handler");
+            register_exit_handler();
             runtimes
         });
         &SHARED
@@ -53,6 +52,14 @@ fn start_thread(name: &str) -> Handle {
         .build();
     let runtime = runtime.expect("the system can start a thread");
     Box::leak(Box::new(runtime)).handle().clone()
+}
+
+#[expect(unsafe_code, reason = "the standard library has no exit handlers")]
+fn register_exit_handler() {
+    // SAFETY: `atexit` only stores the pointer. The function is safe and takes no arguments, and an
+    // `extern "C"` function never unwinds into its caller.
+    let status = unsafe { libc::atexit(close_sessions) };
+    assert_eq!(status, 0, "the system can register an exit handler");
 }
 
 /// Runs when the process exits. The tasks of dropped recipes end first, because their leases would
