@@ -12,6 +12,20 @@ use crate::fake::{FIRST_SESSION_ID, FakeConnection, FakeServer, client_builder};
 
 const SECOND: Duration = Duration::from_secs(1);
 
+const WRITABLE: &str = "Zookeeper version: 3.9.5\nMode: follower\n";
+const READ_ONLY: &str = "Zookeeper version: 3.9.5\nREAD-ONLY mode; serving only read-only clients";
+const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
+
+/// Panics if a client tries to move to this server.
+async fn answer_probes_for(time: Duration, server: &FakeServer, answer: &str) {
+    let answer_all = async {
+        loop {
+            server.answer_probe(answer).await;
+        }
+    };
+    let _elapsed = timeout(time, answer_all).await;
+}
+
 fn builder_for(first: &FakeServer, second: &FakeServer) -> ClientBuilder {
     client_builder(&format!("{},{}", first.address(), second.address()))
 }
@@ -104,4 +118,58 @@ async fn an_overloaded_server_keeps_its_client_and_gets_few_probes() {
     assert_eq!(probes, 5);
     connection.expect_exists("/a", 0).await;
     read.await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_client_leaves_a_server_that_reports_that_it_cannot_write() {
+    for answer in [NOT_SERVING, READ_ONLY] {
+        let (zk, _connection, own, other) = connect().await;
+        let read = zk.exists("/a").submit();
+        let mut connection = tokio::select! {
+            () = answer_probes_for(2 * SECOND, &own, answer) => panic!("the client stays"),
+            connection = other.accept(FIRST_SESSION_ID) => connection,
+        };
+        connection.expect_exists("/a", 0).await;
+        read.await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_writable_server_replaces_a_hung_one() {
+    for answer in [NOT_SERVING, READ_ONLY] {
+        let (zk, mut connection, _hung, other) = connect().await;
+        let read = zk.exists("/a").submit();
+        answer_probes_for(15 * SECOND, &other, answer).await;
+        connection.expect_exists("/a", 0).await;
+        read.await.unwrap();
+    }
+}
+
+/// Some of these elections end between the probe of the own server and that of the other one.
+#[tokio::test(start_paused = true)]
+async fn the_client_keeps_its_connection_during_an_election() {
+    for tenths in 1..50 {
+        let (zk, mut connection, own, other) = connect().await;
+        let read = zk.exists("/a").submit();
+        let elect = async |server| {
+            answer_probes_for(SECOND * tenths / 10, server, NOT_SERVING).await;
+            answer_probes_for(5 * SECOND, server, WRITABLE).await;
+        };
+        tokio::join!(elect(&own), elect(&other));
+        connection.expect_exists("/a", 0).await;
+        read.await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_read_only_client_finds_a_writable_server_behind_its_only_address() {
+    let balancer = FakeServer::start();
+    let builder = balancer.client_builder().read_only(true);
+    let _zk = builder.connect_in_background().await.unwrap();
+    let (mut connection, _) = balancer.read_handshake().await;
+    connection.answer_handshake(FIRST_SESSION_ID, true).await;
+    answer_probes_for(3 * SECOND, &balancer, READ_ONLY).await;
+    timeout(5 * SECOND, balancer.read_handshake())
+        .await
+        .unwrap();
 }

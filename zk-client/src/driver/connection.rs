@@ -67,30 +67,37 @@ impl Driver {
         });
     }
 
-    /// Starts the probe of a silent server, or drops the probe if the silence has ended.
+    /// Starts the probes when they are due, and drops them when their reason has ended.
     pub(super) fn update_probe(&mut self, now: Duration) {
         let due_at = self.session.probe_at().filter(|at| *at <= now);
         let due_at = due_at.filter(|_| self.session.can_move());
         if due_at == self.probe.as_ref().map(|(at, _)| *at) {
             return;
         }
-        self.probe = due_at.zip(self.dialed_server.clone()).map(|(at, suspect)| {
-            let hosts = self.hosts.known_addresses();
-            let step = self.session.probe_step();
-            (
-                at,
-                find_replacement(suspect, hosts, self.dialer.clone(), step).boxed(),
-            )
-        });
+        let due = due_at.zip(self.dialed_server.clone());
+        self.probe = due.map(|(at, server)| (at, self.start_probes(server)));
+    }
+
+    fn start_probes(&self, own_server: ServerAddress) -> BoxFuture<'static, ServerAddress> {
+        let dialer = self.dialer.clone();
+        let step = self.session.probe_step();
+        if self.session.is_read_only() {
+            // This search can take hours, so each round looks up the names. It includes the own
+            // address, which may be a load balancer.
+            let names = self.hosts.names().into_iter();
+            let hosts = names.map(|name| (name, Vec::new())).collect();
+            return find_replacement(None, hosts, dialer, step).boxed();
+        }
+        find_replacement(Some(own_server), self.hosts.known_addresses(), dialer, step).boxed()
     }
 
     pub(super) fn move_to(&mut self, now: Duration, server: ServerAddress) {
         self.probe = None;
         if let Some(from) = &self.dialed_server {
-            tracing::info!(target: "zk_client", %from, to = %server, "leaving a silent server");
+            tracing::info!(target: "zk_client", %from, to = %server, "moving to a writable server");
         }
         self.hosts.prefer(server);
-        self.session.on_responsive_server_found(now);
+        self.session.on_writable_server_found(now);
     }
 
     /// Looks up a server. The attempt waits for the answer for at most `wait`, but the lookup

@@ -41,7 +41,7 @@ use crate::driver::session_info::SessionInfo;
 use crate::driver::state_stream::StateChange;
 use crate::error::{ErrorKind, Result};
 use crate::metrics;
-use crate::net::dial::{Dialer, find_writable_server};
+use crate::net::dial::Dialer;
 use crate::net::host_list::{HostList, ServerAddress};
 use crate::session::token::SessionToken;
 use crate::session::{Reply, Session, SessionAction, SessionConfig, WatcherId};
@@ -123,7 +123,6 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         dialed_server: None,
         probe: None,
         lookups: FuturesUnordered::new(),
-        writable_server_search: None,
         connect_attempts: Some(0),
         membership_watch: config
             .follow_members
@@ -170,12 +169,10 @@ struct Driver {
     pending_dial: Option<DialFuture>,
     /// The server of the present attempt or connection. `None` during a lookup.
     dialed_server: Option<ServerAddress>,
-    /// The probe of a silent server, and when the probe became due.
+    /// The search for a server to replace a silent or read-only one, and when it became due.
     probe: Option<(Duration, BoxFuture<'static, ServerAddress>)>,
     /// The lookups in progress, including those of earlier attempts.
     lookups: FuturesUnordered<BoxFuture<'static, LookupResult>>,
-    /// Searches for a server that accepts writes, while the client uses a read-only one.
-    writable_server_search: Option<BoxFuture<'static, ServerAddress>>,
     /// Number of attempts since the client was last connected. `None` after the warning was logged.
     connect_attempts: Option<u32>,
     /// Waits for a change of the ensemble's members, if the client follows them.
@@ -232,7 +229,6 @@ enum WakeReason {
     LookupFinished(LookupResult),
     DialProgress(io::Result<DialProgress>),
     WritableServerFound(ServerAddress),
-    ResponsiveServerFound(ServerAddress),
     MembershipUpdate(MembershipUpdate),
     Deadline,
 }
@@ -267,11 +263,8 @@ impl Driver {
                 dialed = await_if_some(self.pending_dial.as_mut()) => {
                     WakeReason::DialProgress(dialed)
                 }
-                server = await_if_some(self.writable_server_search.as_mut()) => {
-                    WakeReason::WritableServerFound(server)
-                }
                 server = await_if_some(self.probe.as_mut().map(|(_, probe)| probe)) => {
-                    WakeReason::ResponsiveServerFound(server)
+                    WakeReason::WritableServerFound(server)
                 }
                 members = await_if_some(self.membership_watch.as_mut()) => {
                     WakeReason::MembershipUpdate(members)
@@ -301,12 +294,7 @@ impl Driver {
                 WakeReason::SocketReady => self.read(now),
                 WakeReason::LookupFinished(lookup) => self.on_lookup_finished(now, lookup),
                 WakeReason::DialProgress(result) => self.on_dial_progress(now, result),
-                WakeReason::WritableServerFound(server) => {
-                    self.writable_server_search = None;
-                    self.hosts.prefer(server);
-                    self.session.on_writable_server_found(now);
-                }
-                WakeReason::ResponsiveServerFound(server) => self.move_to(now, server),
+                WakeReason::WritableServerFound(server) => self.move_to(now, server),
                 WakeReason::MembershipUpdate(members) => self.on_membership_update(now, members),
                 // The next iteration does everything that is due.
                 WakeReason::Deadline => {}
@@ -600,12 +588,6 @@ impl Driver {
             metrics::count_reconnect();
         }
 
-        self.writable_server_search = match to {
-            State::Connected { read_only: true } => {
-                Some(find_writable_server(self.hosts.names(), self.dialer.clone()).boxed())
-            }
-            _ => None,
-        };
         let is_connected = matches!(to, State::Connected { .. });
         if is_connected {
             self.hosts.on_accepted();

@@ -10,9 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rand::seq::SliceRandom;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::net::connect_string::HostPort;
 use crate::net::host_list::ServerAddress;
@@ -20,13 +19,6 @@ use crate::net::problem_log::{ConnectProblem, ProblemLog};
 use crate::net::resolve::Resolve;
 use crate::net::transport::{Connect, PolledTransport, ServerStream};
 use crate::random::RandomSource;
-
-/// The first and the longest wait between two checks whether a server accepts writes
-/// (`ClientCnxn.pingRwServer`, 3.9.5).
-const WRITABLE_CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
-const WRITABLE_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(60);
-/// The time limit for one check.
-const WRITABLE_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The time limit for a lookup. glibc waits 5 s for each of up to three name servers, twice.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -107,44 +99,4 @@ async fn open_stream(address: SocketAddr, dialer: &Dialer) -> io::Result<ServerS
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     Ok(ServerStream::Tcp(stream))
-}
-
-/// Checks one server after the other, with growing waits, until one accepts writes.
-pub(crate) async fn find_writable_server(hosts: Vec<HostPort>, dialer: Dialer) -> ServerAddress {
-    let mut wait = WRITABLE_CHECK_INTERVAL_MIN;
-    loop {
-        for host in &hosts {
-            sleep(wait).await;
-            let resolved = resolve(host.clone(), dialer.clone()).await;
-            // If a name has no address, continue with the next server.
-            for address in resolved.unwrap_or_default() {
-                let server = ServerAddress::new(host, address);
-                let answer = send_word(&server, &dialer, "isro", WRITABLE_CHECK_TIMEOUT).await;
-                if answer.is_ok_and(|answer| answer.starts_with(b"rw")) {
-                    return server;
-                }
-            }
-        }
-        wait = (wait * 2).min(WRITABLE_CHECK_INTERVAL_MAX);
-    }
-}
-
-/// Sends a four-letter word, which needs no session. Returns the start of the answer.
-pub(super) async fn send_word(
-    server: &ServerAddress,
-    dialer: &Dialer,
-    word: &str,
-    time_limit: Duration,
-) -> io::Result<Vec<u8>> {
-    let exchange = async {
-        let mut stream = connect(server, dialer, time_limit).await?.into_transport();
-        stream.write_all(word.as_bytes()).await?;
-        stream.flush().await?;
-        let mut answer = Vec::with_capacity(1024);
-        match stream.read_buf(&mut answer).await? {
-            0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(answer),
-        }
-    };
-    timeout(time_limit, exchange).await?
 }

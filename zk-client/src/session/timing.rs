@@ -5,21 +5,45 @@
 //! one again, however many addresses the client knows.
 //!
 //! `silence.rs` decides when the client leaves a hung server. Its probes cannot see a server behind
-//! a load balancer, or that a server has lost its quorum. So a lease keeps a part of its validity
-//! for attempts to connect. It has half of the session timeout left at a regular renewal:
+//! a load balancer, or one broken connection. So a lease keeps a part of its validity for attempts
+//! to connect. It has half of the session timeout left at a regular renewal:
 //!
 //! ```text
 //!   renewal                         failover                        valid_until
 //!      ├───── wait for the reply ──────┼── attempt ──┼───────┼─────┼───┤
 //!      0                              1/4                             1/2
 //! ```
+//!
+//! The table lists the fractions of the session timeout. The server's are in `session/activity.rs`
+//! of `zk-server-core`. A *confirmation* proves to a server that a leader with a quorum knows the
+//! activity of its clients.
+//!
+//! | Fraction | Side | Meaning |
+//! |---|---|---|
+//! | 1/40 | client | The step between two probes, at most 250 ms (`silence.rs`) |
+//! | 1/24 | client | The shortest attempt to connect with a lease |
+//! | 1/12 | client | Round trips within this time count as one (`validity.rs`) |
+//! | 1/8 | client | The longest pause between attempts; a lease's shortest wait for a reply |
+//! | 1/6 | client | The time between renewals; the first limit of an attempt to resume |
+//! | 2/9 | client | The first limit of an attempt to open a session, with up to three servers |
+//! | 1/4 | client | A lease leaves a silent server when this much validity is left |
+//! | 3/10 | client | A server reports activity to the leader within this time (`validity.rs`) |
+//! | 1/3 | client | An idle client has sent a ping, and has left a hung server |
+//! | 3/8 | server | Connections stay open at least this long after the last confirmation |
+//! | 1/2 | server | Confirmations count as missing; a silent client no longer counts as alive |
+//! | 2/3 | client | The read timeout; the longest attempt to connect |
+//! | 2/3 | server | A connection stays open at least this long after its confirmed activity |
+//! | 7/10 | client | The validity after a handshake (`validity.rs`) |
+//! | 5/6 | server | Confirmations count as missing earlier if the confirmed activity is this old |
+//! | 1 | server | The leader expires a session without activity |
+//! | 4/3 | client | The client regards its session as expired |
 
 use std::time::Duration;
 
 use super::history_check::HistoryCheck;
 use super::{ConnectionPhase, ResendPolicy, Session, SessionAction};
 use crate::error::{ErrorKind, Outcome};
-use crate::state::{SessionEnd, State};
+use crate::state::State;
 
 /// The shortest time limit for an attempt to connect.
 const CONNECT_TIMEOUT_MIN: Duration = Duration::from_millis(200);
@@ -148,17 +172,6 @@ impl<T> Session<T> {
     pub(super) fn drop_connection(&mut self, now: Duration) {
         self.actions.push_back(SessionAction::Disconnect);
         self.reset_connection(now, ResendPolicy::Allowed);
-    }
-
-    /// Reports that another server accepts writes. The client then leaves a read-only server.
-    pub(crate) fn on_writable_server_found(&mut self, now: Duration) {
-        if self.state != (State::Connected { read_only: true }) {
-            return;
-        }
-        match &self.open_session {
-            Some(open) if open.is_read_only => self.end_session(now, SessionEnd::Expired),
-            _ => self.drop_connection(now),
-        }
     }
 
     /// When the client must contact the leader again to extend the validity of the session. `None`

@@ -138,6 +138,14 @@ impl FakeServer {
         (connection, request)
     }
 
+    /// Accepts a connection, which must be a probe, and answers it.
+    pub(crate) async fn answer_probe(&self, answer: &str) {
+        let mut connection = self.accept_any().await;
+        assert_eq!(connection.input, "srvr");
+        // The client may have given up the probe.
+        let _closed = connection.stream.write_all(answer.as_bytes()).await;
+    }
+
     /// Accepts a connection and opens or resumes a session.
     pub(crate) async fn accept(&self, session: i64) -> FakeConnection {
         let (mut connection, _) = self.read_handshake().await;
@@ -154,12 +162,16 @@ pub(crate) struct FakeConnection {
 
 impl FakeConnection {
     pub(crate) async fn grant_session(&mut self, session: i64) {
+        self.answer_handshake(session, false).await;
+    }
+
+    pub(crate) async fn answer_handshake(&mut self, session: i64, is_read_only: bool) {
         let response = ConnectResponse {
             protocol_version: 0,
             timeout_ms: SESSION_TIMEOUT_MS,
             session_id: SessionId(session),
             password: Bytes::from_static(&[1; 16]),
-            read_only: Some(false),
+            read_only: Some(is_read_only),
             disconnect: None,
             has_extensions: false,
         };
