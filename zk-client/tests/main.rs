@@ -9,3 +9,4 @@ mod markers;
 mod owned;
 mod retry;
 mod shutdown;
+mod turns;

@@ -51,6 +51,10 @@ use crate::watch::event::{WatchEnd, WatchItem};
 /// The maximal number of commands that the task takes at once.
 const COMMANDS_PER_BATCH_MAX: usize = 1024;
 
+/// The number of iterations after which the task lets the other sessions of its thread run. Tokio
+/// never interrupts a task whose socket is always readable.
+const ITERATIONS_PER_TURN: u64 = 8;
+
 /// How long a dropped client may continue with requests and deletions that it has started.
 const DRAIN_TIMEOUT_ON_DROP: Duration = Duration::from_secs(5);
 
@@ -239,7 +243,7 @@ impl Driver {
         let mut commands = Vec::with_capacity(COMMANDS_PER_BATCH_MAX);
         let mut inbox_open = true;
         let mut timer = Box::pin(tokio::time::sleep_until(self.clock_origin));
-        loop {
+        for iteration in 1_u64.. {
             let now = self.now();
             self.tick(now);
             self.perform_actions(now);
@@ -250,11 +254,17 @@ impl Driver {
             self.update_probe(now);
             self.reset_timer(now, &mut timer);
 
+            let is_new_turn = iteration.is_multiple_of(ITERATIONS_PER_TURN);
+            if is_new_turn {
+                tokio::task::yield_now().await;
+            }
+            // A turn begins with the other inputs, so that steady commands cannot starve them.
+            let reads_inbox = inbox_open && !is_new_turn;
             let writing = !self.session.output_buffer().is_empty();
             let inbox = &mut self.inbox.0;
             let wake = tokio::select! {
                 biased;
-                count = inbox.recv_many(&mut commands, COMMANDS_PER_BATCH_MAX), if inbox_open => {
+                count = inbox.recv_many(&mut commands, COMMANDS_PER_BATCH_MAX), if reads_inbox => {
                     WakeReason::Commands(count)
                 }
                 () = &mut exit => WakeReason::ProcessExit,
@@ -270,6 +280,7 @@ impl Driver {
                     WakeReason::MembershipUpdate(members)
                 }
                 () = timer.as_mut() => WakeReason::Deadline,
+                () = std::future::ready(()), if is_new_turn => continue,
             };
 
             let now = self.now();
