@@ -1,7 +1,8 @@
 //! The runtimes on which clients work in the background (ADR 30).
 //!
-//! All clients of a process share two threads. One runs the sessions. The other runs the tasks of
-//! recipes, which call checks and codecs of the application and so can be blocked.
+//! All clients of a process share three threads. One runs the sessions, and a blocked log can stop
+//! it. One runs the tasks of recipes, which also call checks and codecs of the application. The
+//! third only ends the terms of guards, so that neither can delay it.
 
 use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
@@ -13,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct BackgroundRuntimes {
     pub(crate) sessions: Handle,
     pub(crate) recipes: Handle,
+    pub(crate) deadlines: Handle,
     /// Cancelled when the process exits.
     pub(crate) exit: CancellationToken,
 }
@@ -24,6 +26,7 @@ impl BackgroundRuntimes {
             let runtimes = BackgroundRuntimes {
                 sessions: start_thread("zk-sessions"),
                 recipes: start_thread("zk-recipes"),
+                deadlines: start_thread("zk-deadlines"),
                 exit: CancellationToken::new(),
             };
             register_exit_handler();
@@ -36,7 +39,8 @@ impl BackgroundRuntimes {
     pub(crate) fn of_application(runtime: Handle) -> Self {
         Self {
             sessions: runtime.clone(),
-            recipes: runtime,
+            recipes: runtime.clone(),
+            deadlines: runtime,
             exit: CancellationToken::new(),
         }
     }

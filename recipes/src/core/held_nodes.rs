@@ -1,8 +1,8 @@
 //! The znodes by which a client holds a lock or something similar. One task watches each znode.
 //!
-//! The task ends the term when the session ends, when the loss policy says so, or when another
-//! client deletes the znode. A release ends the term before it deletes the znode. So the holder's
-//! work stops before another client can get the lock.
+//! The task ends the term when another client deletes the znode, or when the loss policy forbids a
+//! lost connection. A release ends the term before it deletes the znode. So the holder's work stops
+//! before another client can get the lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use zk_client::{Lease, OwnedNode, SessionRef, Txn, WatchEvent};
 
 use crate::core::attempts::{RetryExt, wait_for_disconnect, wait_for_event};
 use crate::core::lock_metrics::HoldTimer;
-use crate::core::term::{LossPolicy, NodeTerm, Term};
+use crate::core::term::{EndTermOnDrop, LossPolicy, NodeTerm, Term};
 use crate::error::{LossReason, Result};
 use crate::fencing_token::FencingToken;
 use crate::layout::Contender;
@@ -45,19 +45,6 @@ struct HeldNode {
     node: OwnedNode,
 }
 
-/// Ends a part of a term for this reason when this value is dropped.
-#[derive(Debug)]
-struct EndTermOnDrop {
-    node_term: Arc<NodeTerm>,
-    reason: LossReason,
-}
-
-impl Drop for EndTermOnDrop {
-    fn drop(&mut self) {
-        self.node_term.end(self.reason.clone());
-    }
-}
-
 impl HeldNodes {
     /// Begins the term of a znode. Its czxid is the fencing token.
     pub(crate) fn new(
@@ -86,21 +73,17 @@ impl HeldNodes {
             policy,
             session.clone(),
         );
-        let node_term = Arc::new(node_term);
-
         let span = debug_span!(
             target: "zk_recipes", "term", zk.path = node.path(), zk.token = %token,
         );
-        // A runtime that shuts down drops the task, and this value with it.
-        let watched = EndTermOnDrop {
-            node_term: Arc::clone(&node_term),
-            reason: LossReason::Stopped,
-        };
+        let node_term = Arc::new(node_term.with_span(span.clone()));
+
+        let watched = Arc::clone(&node_term);
         let runtime = node.session().session_runtime();
         let loss_watcher = runtime.spawn(end_term_on_loss(watched, session).instrument(span));
 
         Self {
-            term: Term::new(Arc::clone(&node_term)),
+            term: Term::begin(Arc::clone(&node_term)),
             nodes: vec![HeldNode {
                 term_guard: EndTermOnDrop {
                     node_term,
@@ -214,39 +197,15 @@ pub(crate) async fn delete_owned_node(node: OwnedNode) -> Result<()> {
 }
 
 /// The task that watches one znode.
-async fn end_term_on_loss(watched: EndTermOnDrop, session: SessionRef) {
-    let node_term = &watched.node_term;
+async fn end_term_on_loss(node_term: Arc<NodeTerm>, session: SessionRef) {
+    let needs_connection = node_term.policy() == LossPolicy::OnSuspend;
     let reason = tokio::select! {
         biased;
         end = session.ended() => LossReason::SessionEnded(end),
-        reason = wait_for_loss_by_policy(&session, node_term.policy()) => reason,
+        () = wait_for_disconnect(&session), if needs_connection => LossReason::Suspended,
         reason = wait_for_node_deletion(&session, &node_term.path) => reason,
     };
     node_term.end(reason);
-}
-
-/// Waits until the session no longer protects the lock according to the policy.
-async fn wait_for_loss_by_policy(session: &SessionRef, policy: LossPolicy) -> LossReason {
-    match policy {
-        LossPolicy::OnExpiry => std::future::pending().await,
-        LossPolicy::LeaseDeadline => wait_for_lease_expiry(session).await,
-        LossPolicy::OnSuspend => tokio::select! {
-            biased;
-            () = wait_for_disconnect(session) => LossReason::Suspended,
-            reason = wait_for_lease_expiry(session) => reason,
-        },
-    }
-}
-
-/// Waits until the validity of the session has passed without a renewal.
-async fn wait_for_lease_expiry(session: &SessionRef) -> LossReason {
-    loop {
-        let deadline = session.valid_until();
-        tokio::time::sleep_until(deadline).await;
-        if session.valid_until() == deadline {
-            return LossReason::LeaseExpired;
-        }
-    }
 }
 
 /// Waits until the holder's znode is gone.

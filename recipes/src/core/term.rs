@@ -3,9 +3,10 @@
 //! A term has one part for each znode on which it depends, and ends with the first part that ends.
 //! A term that has ended never begins again.
 //!
-//! A background task ends a part when it notices a loss. After a pause of the process, the holder's
-//! work could run before that task. So each query also compares the clock with the validity of the
-//! session, and ends the part itself.
+//! Each part has a timer, which ends it with its validity or its session. The timer runs on a
+//! thread that never logs, because a blocked log must not leave two holders. After a pause of the
+//! process, the holder's work could run before the timer. So each query also compares the clock
+//! with the validity of the session, and ends the part itself.
 
 use std::future::{pending, poll_fn};
 use std::iter;
@@ -19,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::info;
+use tracing::{Span, info};
 use zk_client::layout::REVOKE_REQUEST;
 use zk_client::ops::TxnOp;
 use zk_client::{ErrorKind, Outcome, SessionRef, Txn, TxnResult};
@@ -100,6 +101,8 @@ pub(crate) struct NodeTerm {
     ended: CancellationToken,
     /// The tokens of the terms that depend on this part.
     dependents: Mutex<Vec<CancellationToken>>,
+    /// The span in which a loss is logged. `None` after the end.
+    span: Mutex<Option<Span>>,
 }
 
 #[derive(Debug)]
@@ -113,7 +116,9 @@ enum TermState {
 }
 
 impl Term {
-    pub(crate) fn new(part: Arc<NodeTerm>) -> Self {
+    /// Begins a term, and starts its timer.
+    pub(crate) fn begin(part: Arc<NodeTerm>) -> Self {
+        part.start_timer();
         Self {
             first_part: part,
             other_parts: Vec::new(),
@@ -385,7 +390,14 @@ impl Term {
         }
     }
 
-    /// An additional limit of the term. Its owner must call [`end`](Self::end) at that time.
+    /// Ends the term at this time, although its session lives.
+    pub(crate) fn set_time_limit(&self, limit: Instant) {
+        *self.time_limit() = Some(limit);
+        // The first timer may sleep beyond the limit.
+        self.first_part.start_timer();
+    }
+
+    /// The limit from [`set_time_limit`](Self::set_time_limit). The caller may only extend it.
     pub(crate) fn time_limit(&self) -> MutexGuard<'_, Option<Instant>> {
         self.first_part.time_limit()
     }
@@ -434,6 +446,7 @@ impl NodeTerm {
             state: Mutex::new(TermState::Held(session)),
             ended: CancellationToken::new(),
             dependents: Mutex::default(),
+            span: Mutex::default(),
         }
     }
 
@@ -456,6 +469,16 @@ impl NodeTerm {
                 session,
             )
         }
+    }
+
+    pub(crate) fn with_span(mut self, span: Span) -> Self {
+        self.span = Mutex::new(Some(span));
+        self
+    }
+
+    fn take_span(&self) -> Span {
+        let mut span = self.span.lock().unwrap_or_else(PoisonError::into_inner);
+        span.take().unwrap_or_else(Span::none)
     }
 
     pub(crate) const fn policy(&self) -> LossPolicy {
@@ -526,14 +549,37 @@ impl NodeTerm {
             if let Some(end) = self.end_if_expired() {
                 return end;
             }
-            let expiry = async {
-                match (self.fixed_deadline, self.session()) {
-                    (Some(end), _) => tokio::time::sleep_until(end.earliest_instant()).await,
-                    (None, Some(session)) => session.ended().map(drop).await,
-                    (None, None) => {}
-                }
-            };
-            self.ended.run_until_cancelled(expiry).await;
+            self.ended.cancelled().await;
+        }
+    }
+
+    fn start_timer(self: &Arc<Self>) {
+        let Some(session) = self.session() else {
+            return;
+        };
+        // A runtime that shuts down drops the timer. A part must not continue without one.
+        let timed = EndTermOnDrop {
+            node_term: Arc::clone(self),
+            reason: LossReason::Stopped,
+        };
+        let runtime = session.deadline_runtime().clone();
+        runtime.spawn(async move { timed.node_term.run_timer(&session).await });
+    }
+
+    async fn run_timer(&self, session: &SessionRef) {
+        let has_deadline = self.policy != LossPolicy::OnExpiry;
+        loop {
+            let shortened = session.validity_shortened();
+            let end = self.end_if_expired();
+            if end.is_some() {
+                return;
+            }
+            tokio::select! {
+                biased;
+                () = self.ended.cancelled() => {}
+                () = shortened => {}
+                () = tokio::time::sleep_until(self.valid_until()), if has_deadline => {}
+            }
         }
     }
 
@@ -553,19 +599,21 @@ impl NodeTerm {
         }
     }
 
-    /// Ends the part if it has not ended yet.
+    /// Ends the part if it has not ended yet. Only a release logs on the caller's thread.
     pub(crate) fn end(&self, reason: LossReason) {
         let mut state = self.state();
         let TermState::Held(session) = &*state else {
             return;
         };
         let ended_at = self.valid_until_in_session(session).min(now());
+        let log_runtime = session.recipe_runtime().clone();
         let loss = (reason != LossReason::Released).then(|| reason.clone());
         *state = TermState::Ended { reason, ended_at };
         drop(state);
-        self.ended.cancel();
         self.dependents().iter().for_each(CancellationToken::cancel);
+        self.ended.cancel();
 
+        let span = self.take_span();
         if self.resource == Resource::Leadership {
             lock_metrics::add_to_gauge(LEADER_GAUGE, parent_of(&self.path), -1.0);
             if loss.is_none() {
@@ -574,8 +622,26 @@ impl NodeTerm {
         }
         if let Some(reason) = loss {
             lock_metrics::count_loss();
-            info!(path = self.path, token = %self.token, %reason, "lost the {}", self.resource);
+            let path = self.path.clone();
+            let token = self.token;
+            let resource = self.resource;
+            log_runtime.spawn(async move {
+                info!(parent: &span, path, %token, %reason, "lost the {resource}");
+            });
         }
+    }
+}
+
+/// Ends a part of a term for this reason when this value is dropped.
+#[derive(Debug)]
+pub(crate) struct EndTermOnDrop {
+    pub(crate) node_term: Arc<NodeTerm>,
+    pub(crate) reason: LossReason,
+}
+
+impl Drop for EndTermOnDrop {
+    fn drop(&mut self) {
+        self.node_term.end(self.reason.clone());
     }
 }
 

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt, stream};
 use sync_wrapper::SyncWrapper;
@@ -154,10 +155,14 @@ impl LeaderLatch {
 
         let current = status.clone();
         status.mark_changed();
-        let changes = stream::unfold(status, |mut status| async move {
-            status.changed().await.ok()?;
-            let role = status.borrow_and_update().role();
-            Some((role, status))
+        let reader = RoleReader {
+            status,
+            term: None,
+            has_reported_end: false,
+        };
+        let changes = stream::unfold(reader, |mut reader| async move {
+            let role = reader.next_role().await?;
+            Some((role, reader))
         });
         Roles {
             changes: SyncWrapper::new(changes.boxed()),
@@ -218,6 +223,40 @@ impl CandidateStatus {
             Self::Leader { term, .. } if term.is_held() => Ok(Role::Leader(term.observe())),
             Self::Leader { .. } | Self::Follower => Ok(Role::Follower),
             Self::Failed(error) => Err(error.clone()),
+        }
+    }
+}
+
+/// Reads the roles that the task publishes. It watches the end of a term itself, because the thread
+/// of the task can be blocked.
+struct RoleReader {
+    status: watch::Receiver<CandidateStatus>,
+    /// The term of the last returned role.
+    term: Option<Term>,
+    /// Whether the reader has returned [`Role::Follower`] before the task has published it.
+    has_reported_end: bool,
+}
+
+impl RoleReader {
+    async fn next_role(&mut self) -> Option<Result<Role>> {
+        let term = self.term.take();
+        loop {
+            tokio::select! {
+                biased;
+                changed = self.status.changed() => changed.ok()?,
+                Some(_) = OptionFuture::from(term.as_ref().map(Term::ended)) => {
+                    self.has_reported_end = true;
+                    return Some(Ok(Role::Follower));
+                }
+            }
+            let role = self.status.borrow_and_update().role();
+            let has_reported_end = std::mem::take(&mut self.has_reported_end);
+            match &role {
+                Ok(Role::Follower) if has_reported_end => continue,
+                Ok(Role::Leader(term)) => self.term = Some(term.observe()),
+                Ok(Role::Follower) | Err(_) => {}
+            }
+            return Some(role);
         }
     }
 }

@@ -335,7 +335,9 @@ impl<T> Delivery<T> {
 
         let mut time_limit_task = None;
         if let Some(work_max) = options.work_max {
-            *claim.term.time_limit() = Some(now() + work_max.min(DURATION_MAX));
+            claim
+                .term
+                .set_time_limit(now() + work_max.min(DURATION_MAX));
             let runtime = shard.queue.zk.session_runtime();
             let task = runtime.spawn(Arc::clone(&claim).release_at_time_limit());
             time_limit_task = Some(AbortOnDropHandle::new(task));

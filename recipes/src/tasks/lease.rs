@@ -358,7 +358,7 @@ impl TimeLease {
 
     /// Starts the task that watches the record during the term.
     fn create_guard(&self, term: NodeTerm, end: SystemTime) -> TimeLeaseGuard {
-        let term = Term::new(Arc::new(term));
+        let term = Term::begin(Arc::new(term));
         let lease = self.clone();
         let watched = term.observe();
         let watcher = self.zk.session_runtime().spawn(async move {
@@ -367,7 +367,7 @@ impl TimeLease {
                 let paused = watched.run(backoff.pause(error)).await;
                 if let Ok(Err(_)) = paused {
                     // The client is closed. The lease still lasts until its end.
-                    watched.ended().await;
+                    return;
                 }
             }
         });

@@ -207,8 +207,7 @@ impl Drop for Driver {
     fn drop(&mut self) {
         let end = SessionEnd::Closed;
         if let Some(session_info) = self.session_info.take() {
-            session_info.shorten_validity(self.now());
-            session_info.set_end_reason(end);
+            session_info.mark_ended(end, self.now());
         }
         if *self.state.borrow() != State::Closed {
             self.change_state(State::Closed);
@@ -519,13 +518,13 @@ impl Driver {
         let Some(session_info) = self.session_info.take() else {
             return;
         };
+        // The log comes last, because it can block.
+        session_info.mark_ended(end, now);
         if !matches!(end, SessionEnd::Closed | SessionEnd::Detached) {
             let session = session_info.id;
             tracing::warn!(target: "zk_client", %session, %end, "session ended");
         }
         metrics::count_session_end(end);
-        session_info.shorten_validity(now);
-        session_info.set_end_reason(end);
     }
 
     /// Logs a warning, once, if every server was tried and none could be reached.

@@ -3,7 +3,7 @@
 use std::sync::{MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use zk_proto::{Acl, SessionId};
@@ -21,6 +21,8 @@ pub(crate) struct SessionInfo {
     clock_origin: Instant,
     /// The end of the validity, relative to `clock_origin`.
     valid_until: watch::Sender<Duration>,
+    /// Notified when `valid_until` moves to an earlier time, and when the session ends.
+    pub(crate) validity_shortened: Notify,
     /// The first task that waits for a renewal holds this lock. The others continue in order, which
     /// `watch` does not guarantee.
     renewal_wait_lock: Mutex<()>,
@@ -54,6 +56,7 @@ impl SessionInfo {
             timeout,
             clock_origin,
             valid_until: watch::Sender::new(Duration::ZERO),
+            validity_shortened: Notify::new(),
             renewal_wait_lock: Mutex::default(),
             end: OnceLock::new(),
             ended: CancellationToken::new(),
@@ -67,7 +70,7 @@ impl SessionInfo {
     /// behaves before its first session as it does between two sessions.
     pub(crate) fn not_opened(clock_origin: Instant) -> Self {
         let info = Self::new(0, SessionId(0), Duration::ZERO, clock_origin);
-        info.set_end_reason(SessionEnd::NotOpened);
+        info.mark_ended(SessionEnd::NotOpened, Duration::ZERO);
         info
     }
 
@@ -84,17 +87,13 @@ impl SessionInfo {
     }
 
     pub(crate) fn set_valid_until(&self, since_origin: Duration) {
-        self.valid_until.send_if_modified(|until| {
-            let has_changed = *until != since_origin;
-            *until = since_origin;
-            has_changed
-        });
-    }
-
-    /// A session that has ended is not valid any more.
-    pub(crate) fn shorten_validity(&self, since_origin: Duration) {
-        let known = *self.valid_until.borrow();
-        self.set_valid_until(since_origin.min(known));
+        let previous = *self.valid_until.borrow();
+        if since_origin != previous {
+            self.valid_until.send_replace(since_origin);
+        }
+        if since_origin < previous {
+            self.validity_shortened.notify_waiters();
+        }
     }
 
     pub(crate) fn valid_until(&self) -> Instant {
@@ -111,9 +110,14 @@ impl SessionInfo {
             .await;
     }
 
-    pub(crate) fn set_end_reason(&self, end: SessionEnd) {
+    /// Ends the session and its validity. The reason comes first, so that no other thread mistakes
+    /// the end for an expired lease.
+    pub(crate) fn mark_ended(&self, end: SessionEnd, since_origin: Duration) {
         self.end.get_or_init(|| end);
+        self.valid_until
+            .send_modify(|until| *until = since_origin.min(*until));
         self.ended.cancel();
+        self.validity_shortened.notify_waiters();
     }
 
     pub(crate) fn end_reason(&self) -> Option<SessionEnd> {

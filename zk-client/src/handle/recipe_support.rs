@@ -14,10 +14,17 @@ impl Handle {
         &self.0.shared.runtimes.recipes
     }
 
-    /// The runtime for tasks that must run on time. They must not call the application's code.
+    /// The runtime for short tasks beside the session. They must not call checks or codecs.
     #[must_use]
     pub fn session_runtime(&self) -> &runtime::Handle {
         &self.0.shared.runtimes.sessions
+    }
+
+    /// The runtime for timers that must fire on time. They must neither log nor enter a span,
+    /// because a subscriber can block.
+    #[must_use]
+    pub fn deadline_runtime(&self) -> &runtime::Handle {
+        &self.0.shared.runtimes.deadlines
     }
 
     /// The approximate number of the client's unanswered requests.
@@ -78,5 +85,14 @@ impl Handle {
             inner.deepest_marker_parent = None;
         });
         handle.session()
+    }
+}
+
+#[doc(hidden)]
+impl SessionRef {
+    /// Waits until the session ends or [`valid_until`](Self::valid_until) moves to an earlier time,
+    /// as it can on a new connection. The wait begins with this call.
+    pub fn validity_shortened(&self) -> impl Future<Output = ()> {
+        self.info().validity_shortened.notified()
     }
 }
