@@ -231,7 +231,11 @@ impl Term {
     #[must_use]
     pub fn cancellation_token(&self) -> CancellationToken {
         let ended = self.ended.get_or_init(|| {
-            let ended = CancellationToken::new();
+            // A client cancels the token of its session before it sends the request to close it.
+            let ended = match (self.first_part.fixed_deadline, self.first_part.session()) {
+                (None, Some(session)) => session.ended_token(),
+                _ => CancellationToken::new(),
+            };
             for part in self.node_terms() {
                 let mut dependents = part.dependents();
                 dependents.retain(|token| !token.is_cancelled());

@@ -480,6 +480,10 @@ impl Driver {
             }
         }
 
+        // Other clients get the locks before the reply arrives. So the terms end before the write.
+        if self.session.is_close_sent() {
+            self.on_session_ended(now, SessionEnd::Closed);
+        }
         if self.session.is_ready() {
             self.report_first_session(Ok(()));
         }

@@ -518,7 +518,8 @@ impl Client {
     /// background. [`Duration::MAX`] means no limit. New requests fail with [`ErrorKind::Closed`].
     /// If the client was closed before, the report is empty.
     ///
-    /// This releases all guards of the client at once, so stop their work first.
+    /// The terms of the session's guards end before the client sends the request. Other clients get
+    /// the locks at once, so first stop any work that cannot be cancelled.
     ///
     /// # Cancel safety
     /// If you drop the future, the client still closes.

@@ -56,6 +56,13 @@ impl<T> Session<T> {
         Some(self.output.split())
     }
 
+    /// Whether closeSession is in the output buffer, or was written.
+    pub(crate) fn is_close_sent(&self) -> bool {
+        self.closing
+            .as_ref()
+            .is_some_and(|closing| closing.is_close_sent)
+    }
+
     fn begin_closing(&mut self, now: Duration, drain: Duration, detach: bool) {
         if self.closing.is_none() && !self.is_stopped() {
             self.closing = Some(CloseProgress {
