@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 #[derive(Debug, Clone)]
 pub(crate) struct BackgroundRuntimes {
@@ -17,6 +18,10 @@ pub(crate) struct BackgroundRuntimes {
     pub(crate) deadlines: Handle,
     /// Cancelled when the process exits.
     pub(crate) exit: CancellationToken,
+    /// The exit waits for these: running clients, and connections that close their session.
+    pub(crate) exit_tasks: TaskTracker,
+    /// Whether these are the threads of the library, which last as long as the process.
+    pub(crate) is_shared: bool,
 }
 
 impl BackgroundRuntimes {
@@ -28,6 +33,8 @@ impl BackgroundRuntimes {
                 recipes: start_thread("zk-recipes"),
                 deadlines: start_thread("zk-deadlines"),
                 exit: CancellationToken::new(),
+                exit_tasks: TaskTracker::new(),
+                is_shared: true,
             };
             register_exit_handler();
             runtimes
@@ -42,6 +49,8 @@ impl BackgroundRuntimes {
             recipes: runtime.clone(),
             deadlines: runtime,
             exit: CancellationToken::new(),
+            exit_tasks: TaskTracker::new(),
+            is_shared: false,
         }
     }
 }
@@ -70,24 +79,31 @@ fn register_exit_handler() {
 /// keep the sessions open.
 extern "C" fn close_sessions() {
     let runtimes = BackgroundRuntimes::shared();
-    run_ready_tasks(&runtimes.recipes);
+    run_during_exit(&runtimes.recipes, yield_to_ready_tasks());
     runtimes.exit.cancel();
-    run_ready_tasks(&runtimes.sessions);
+    runtimes.exit_tasks.close();
+    run_during_exit(&runtimes.sessions, runtimes.exit_tasks.wait());
 }
 
-/// Blocks until the runtime has polled its woken tasks, and the tasks that these wake or abort.
-fn run_ready_tasks(runtime: &Handle) {
+/// Waits until the runtime has polled its woken tasks, and the tasks that these wake or abort.
+async fn yield_to_ready_tasks() {
+    for _ in 0..EXIT_ROUNDS {
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Blocks until the runtime has finished `work`, but at most for [`EXIT_WAIT_MAX`].
+fn run_during_exit(runtime: &Handle, work: impl Future<Output = ()> + Send + 'static) {
     let (done, receiver) = mpsc::channel::<()>();
     runtime.spawn(async move {
-        for _ in 0..EXIT_ROUNDS {
-            tokio::task::yield_now().await;
-        }
+        work.await;
         drop(done);
     });
-    // A blocked thread must not prevent the exit. Its sessions then expire.
+    // A blocked thread or a dead server must not prevent the exit. The sessions then expire.
     let _timed_out = receiver.recv_timeout(EXIT_WAIT_MAX);
 }
 
 /// Tokio polls up to 61 tasks in each round.
 const EXIT_ROUNDS: u32 = 256;
-const EXIT_WAIT_MAX: Duration = Duration::from_secs(1);
+/// With the rest of the exit, a dead server costs less than a second.
+const EXIT_WAIT_MAX: Duration = Duration::from_millis(900);

@@ -187,7 +187,9 @@ impl Driver {
         let Some(output) = self.session.take_closing_output() else {
             return;
         };
-        std::mem::take(&mut self.deferred_close).arm(connection.stream, output);
+        if let Some(deferred_close) = self.deferred_close.take() {
+            deferred_close.arm(connection.stream, output);
+        }
     }
 
     fn on_connection_lost(&mut self, now: Duration, error: &io::Error) {

@@ -27,6 +27,7 @@ use rand::RngExt;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use tokio::time::{Instant, Sleep};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use zk_proto::Zxid;
 
 use crate::command::{CommandReceiver, DriverCommand, EventSender, ReplySender};
@@ -113,6 +114,8 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
     let (first_out, first_session) = oneshot::channel();
     let (failure_out, last_connect_error) = watch::channel("no attempt was made".to_owned());
     let weak_changes = state_changes.downgrade();
+    let deferred_close = Arc::new(DeferredClose::new(settings.runtimes.is_shared));
+    let weak_close = Arc::downgrade(&deferred_close);
 
     let driver = Driver {
         inbox: CommandReceiver(inbox),
@@ -122,7 +125,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         dialer,
         reply_bytes_max: config.reply_bytes_max,
         connection: None,
-        deferred_close: Arc::default(),
+        deferred_close: Some(deferred_close),
         pending_dial: None,
         dialed_server: None,
         probe: None,
@@ -143,8 +146,8 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         close_waiters: Vec::new(),
         detach_waiters: Vec::new(),
     };
-    let deferred_close = Arc::downgrade(&driver.deferred_close);
-    tokio::spawn(driver.run(settings.runtimes.exit.child_token()));
+    let exit = settings.runtimes.exit.child_token();
+    tokio::spawn(driver.run(exit, settings.runtimes.exit_tasks.token()));
 
     DriverChannels {
         commands,
@@ -154,7 +157,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         state_changes: weak_changes,
         first_session,
         last_connect_error,
-        deferred_close,
+        deferred_close: weak_close,
     }
 }
 
@@ -168,7 +171,8 @@ struct Driver {
     dialer: Dialer,
     reply_bytes_max: usize,
     connection: Option<ServerConnection>,
-    deferred_close: Arc<DeferredClose>,
+    /// `None` after the task has left its connection there.
+    deferred_close: Option<Arc<DeferredClose>>,
     /// The present attempt to connect, until it has a connection.
     pending_dial: Option<DialFuture>,
     /// The server of the present attempt or connection. `None` during a lookup.
@@ -237,7 +241,8 @@ enum WakeReason {
 }
 
 impl Driver {
-    async fn run(mut self, exit: CancellationToken) {
+    /// The exit of the process waits until `exit_delay` is dropped.
+    async fn run(mut self, exit: CancellationToken, exit_delay: TaskTrackerToken) {
         let mut exit = pin!(exit.cancelled());
         let mut commands = Vec::with_capacity(COMMANDS_PER_BATCH_MAX);
         let mut inbox_open = true;
@@ -298,6 +303,7 @@ impl Driver {
                 }
                 WakeReason::ProcessExit => {
                     self.close_session_without_waiting();
+                    drop(exit_delay);
                     // Errors would make other threads of the application panic during the exit.
                     return std::future::pending().await;
                 }

@@ -350,9 +350,9 @@ impl fmt::Debug for Handle {
 /// Clones are cheap and share everything. The client closes its session when you call
 /// [`close`](Self::close), or in the background when you have dropped all clones, [`SessionRef`]s,
 /// watches and [`OwnedNode`](crate::OwnedNode)s. When the process exits, the client sends the
-/// request to close the session and does not wait for the reply. Persistent znodes that it has not
-/// deleted by then remain. Without a connection, or if a guard or another [`Lease`] still exists,
-/// the session lasts until it expires.
+/// request to close the session and waits up to a second for the reply. Persistent znodes that it
+/// has not deleted by then remain. Without a connection, or if a guard or another [`Lease`] still
+/// exists, the session lasts until it expires.
 ///
 /// A client never sees an older state of the tree than before: it does not use servers that are
 /// behind it, even in later sessions. There is one exception. An ensemble can lose transactions if

@@ -3,6 +3,7 @@
 pub(crate) mod connect_string;
 pub(crate) mod dial;
 pub(crate) mod host_list;
+pub(crate) mod linger;
 #[cfg(feature = "sasl")]
 pub(crate) mod login;
 pub(crate) mod probe;

@@ -1,10 +1,11 @@
 //! Adds TLS to a connection.
 
-use std::io;
+use std::io::{self, Write};
 use std::sync::Arc;
 
+use tokio::net::TcpStream;
 use tokio::task::spawn_blocking;
-use zk_tls::{ClientTls, TlsError, rustls};
+use zk_tls::{ClientTls, TlsError, TlsStream, rustls};
 
 use super::host_list::ServerAddress;
 use super::problem_log::{ConnectProblem, ProblemLog};
@@ -62,8 +63,8 @@ pub(super) async fn add_tls(
         problems.report(ConnectProblem::TlsFiles, &error);
     }
 
-    match tls.connect(&server.host, stream.into_transport()).await {
-        Ok(stream) => Ok(ServerStream::Custom(PolledTransport::new(Box::new(stream)))),
+    match run_handshake(stream, tls, &server.host).await {
+        Ok(stream) => Ok(stream),
         Err(error) => {
             let problem = match error.kind() {
                 io::ErrorKind::InvalidData => ConnectProblem::Tls(server.clone()),
@@ -73,4 +74,35 @@ pub(super) async fn add_tls(
             Err(error)
         }
     }
+}
+
+async fn run_handshake(
+    stream: ServerStream,
+    tls: &ClientTls,
+    host: &str,
+) -> io::Result<ServerStream> {
+    if let ServerStream::Tcp(socket) = stream {
+        let stream = Box::new(tls.connect(host, socket).await?);
+        return Ok(ServerStream::Tls(PolledTransport::new(stream)));
+    }
+    let stream = Box::new(tls.connect(host, stream.into_transport()).await?);
+    Ok(ServerStream::Custom(PolledTransport::new(stream)))
+}
+
+/// Returns the socket, and all records that remain to be written to it. This needs no runtime.
+pub(super) fn encrypt_last_output(
+    stream: TlsStream<TcpStream>,
+    output: &[u8],
+) -> io::Result<(TcpStream, Vec<u8>)> {
+    let TlsStream::Client(stream) = stream else {
+        unreachable!("the client has opened the connection");
+    };
+    let (socket, mut connection) = stream.into_inner();
+    connection.set_buffer_limit(None);
+    connection.writer().write_all(output)?;
+    let mut records = Vec::new();
+    while connection.wants_write() {
+        connection.write_tls(&mut records)?;
+    }
+    Ok((socket, records))
 }

@@ -1,16 +1,14 @@
 //! Connections to servers: TCP, or the streams that a [`Connect`] opens.
 
-use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
-use std::time::Duration;
 use std::{fmt, io};
 
 use async_trait::async_trait;
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use futures::future::poll_fn;
 use futures::task::AtomicWaker;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, Interest};
@@ -61,7 +59,10 @@ pub trait Connect: fmt::Debug + Send + Sync + 'static {
 /// A connection without futures: its owner tries to read and write when it may be ready.
 pub(crate) enum ServerStream {
     Tcp(TcpStream),
-    Custom(PolledTransport),
+    #[cfg(feature = "tls")]
+    Tls(PolledTransport<zk_tls::TlsStream<TcpStream>>),
+    /// A stream from a [`Connect`], with or without TLS.
+    Custom(PolledTransport<dyn Transport>),
 }
 
 impl ServerStream {
@@ -70,6 +71,8 @@ impl ServerStream {
     pub(crate) fn try_read(&mut self, input: &mut BytesMut) -> io::Result<usize> {
         match self {
             Self::Tcp(stream) => stream.try_read_buf(input),
+            #[cfg(feature = "tls")]
+            Self::Tls(stream) => stream.try_read(input),
             Self::Custom(stream) => stream.try_read(input),
         }
     }
@@ -79,6 +82,8 @@ impl ServerStream {
     pub(crate) fn try_write(&mut self, output: &[u8]) -> io::Result<usize> {
         match self {
             Self::Tcp(stream) => stream.try_write(output),
+            #[cfg(feature = "tls")]
+            Self::Tls(stream) => stream.try_write(output),
             Self::Custom(stream) => stream.try_write(output),
         }
     }
@@ -95,72 +100,25 @@ impl ServerStream {
                 };
                 let _ready = stream.ready(interest).await;
             }
+            #[cfg(feature = "tls")]
+            Self::Tls(stream) => stream.ready().await,
             Self::Custom(stream) => stream.ready().await,
         }
-    }
-
-    /// Writes the last bytes and closes the connection. It neither blocks nor needs a runtime.
-    pub(crate) fn write_and_close(self, mut output: BytesMut) -> io::Result<()> {
-        let mut socket = match self {
-            Self::Tcp(stream) => stream.into_std()?,
-            Self::Custom(mut stream) => {
-                return write_until_full(&mut output, |bytes| stream.try_write(bytes));
-            }
-        };
-        write_until_full(&mut output, |bytes| socket.write(bytes))?;
-
-        // Closing a socket with unread input resets the connection, and the server may then miss
-        // the last bytes. The process may exit next, so read the present input now.
-        discard_input(&socket);
-
-        // A thread writes the rest, and reads until the server closes the connection.
-        socket.set_nonblocking(false)?;
-        socket.set_read_timeout(Some(LINGER_TIMEOUT))?;
-        socket.set_write_timeout(Some(LINGER_TIMEOUT))?;
-        let linger = move || match socket.write_all(&output) {
-            Ok(()) => discard_input(&socket),
-            Err(error) => tracing::debug!(target: "zk_client", %error, "cannot close the session"),
-        };
-        let thread = std::thread::Builder::new().name("zk-client-close".to_owned());
-        thread.spawn(linger).map(drop)
     }
 
     pub(crate) fn into_transport(self) -> Box<dyn Transport> {
         match self {
             Self::Tcp(stream) => Box::new(stream),
+            #[cfg(feature = "tls")]
+            Self::Tls(stream) => stream.stream,
             Self::Custom(stream) => stream.stream,
         }
     }
 }
 
-/// How long a closing socket waits for a silent server, and how much input it discards.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(5);
-const DISCARDED_BYTES_MAX: u64 = 64 << 20;
-
-/// Writes and removes the bytes that the stream takes without waiting.
-fn write_until_full(
-    output: &mut BytesMut,
-    mut write: impl FnMut(&[u8]) -> io::Result<usize>,
-) -> io::Result<()> {
-    while !output.is_empty() {
-        match write(output) {
-            Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-            Ok(written) => output.advance(written),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
-}
-
-fn discard_input(socket: impl Read) {
-    // Every error means that there is nothing more to read.
-    let _ended = io::copy(&mut socket.take(DISCARDED_BYTES_MAX), &mut io::sink());
-}
-
 /// A stream that is polled without a task. It remembers whether it was woken since the last poll.
-pub(crate) struct PolledTransport {
-    stream: Box<dyn Transport>,
+pub(crate) struct PolledTransport<S: ?Sized> {
+    pub(super) stream: Box<S>,
     wake_flag: Arc<WakeFlag>,
     /// The waker for these polls.
     waker: Waker,
@@ -181,8 +139,8 @@ impl Wake for WakeFlag {
     }
 }
 
-impl PolledTransport {
-    pub(crate) fn new(stream: Box<dyn Transport>) -> Self {
+impl<S: Transport + ?Sized> PolledTransport<S> {
+    pub(crate) fn new(stream: Box<S>) -> Self {
         let wake_flag = Arc::new(WakeFlag {
             is_woken: AtomicBool::new(true),
             owner_waker: AtomicWaker::new(),
