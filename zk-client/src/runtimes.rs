@@ -107,3 +107,5 @@ fn run_during_exit(runtime: &Handle, work: impl Future<Output = ()> + Send + 'st
 const EXIT_ROUNDS: u32 = 256;
 /// With the rest of the exit, a dead server costs less than a second.
 const EXIT_WAIT_MAX: Duration = Duration::from_millis(900);
+/// The part of that time for the final tasks of a client. The rest is for closing its session.
+pub(crate) const EXIT_FINAL_TASKS_WAIT_MAX: Duration = Duration::from_millis(700);

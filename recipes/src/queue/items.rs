@@ -5,18 +5,19 @@
 //! items, and deletes them in one transaction. It chooses again if another consumer was faster.
 //!
 //! The application can drop the stream at any await. So a task sends each deletion, and its result
-//! puts the items back unless the stream has returned them.
+//! puts the items back unless the stream has returned them. See `removal_task.rs`.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::{join, join_all};
+use futures::future::{join, join_all, ready};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tracing::warn;
 use zk_client::{Acl, ErrorKind, Handle, Outcome, Zxid};
 
-use super::cursor::{ShardCursor, on_task_failure};
+use super::cursor::ShardCursor;
 use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
+use super::removal_task::{RevocableItems, run_removal};
 use super::shard::QueueShard;
 use crate::core::attempts::{RetryExt, TaskBackoff};
 use crate::core::stream::named_stream;
@@ -26,8 +27,8 @@ use crate::layout::Rank;
 named_stream! {
     /// The items of a [`Queue`](crate::Queue). Each item is removed from the queue before the
     /// stream returns it. After an error, the stream pauses and continues, unless an argument is
-    /// invalid or the client is closed. If you drop it, a task puts back the items that it has
-    /// removed but not returned.
+    /// invalid or the client is closed. If you drop it, close the client or exit the process, a
+    /// task puts back the items that the stream has removed but not returned.
     ///
     /// ```
     /// # use zk_recipes::*;
@@ -75,7 +76,9 @@ pub(super) fn stream_batches<T: Send + 'static>(
     let batches = cursor.into_stream(decode, count, |cursor, decode, count| {
         remove_batch(cursor, decode, count).boxed()
     });
-    ItemBatches::new(batches.map_ok(|nodes| nodes.into_iter().flatten().collect()))
+    let batches = batches.map_ok(|nodes| Vec::from_iter(nodes.into_iter().flatten()));
+    // A client that closes may have put back the whole batch.
+    ItemBatches::new(batches.try_filter(|batch| ready(!batch.is_empty())))
 }
 
 /// Makes one attempt to remove at most `count` znodes. The result can be empty.
@@ -83,12 +86,12 @@ async fn remove_batch<T: Send + 'static>(
     cursor: &mut ShardCursor,
     decode: ItemDecoder<T>,
     count: usize,
-) -> Result<Vec<RemovedNode<T>>> {
+) -> Result<Vec<RevocableItems<RemovedNode<T>>>> {
     let choice = cursor.wait_for_items(count).await?;
     if let Some(prefix) = choice.prefix_for_take {
         let shard = Arc::clone(cursor.current_shard());
-        let task = tokio::spawn(shard.take(prefix, Arc::clone(&decode), count));
-        let taken = task.await.map_err(on_task_failure)??;
+        let take = shard.take(prefix, Arc::clone(&decode), count);
+        let taken = run_removal(&cursor.current_shard().queue.zk, take).await?;
         if !taken.is_empty() {
             cursor.on_taken(taken.len());
             return Ok(taken);
@@ -106,7 +109,7 @@ async fn remove_named_items<T: Send + 'static>(
     cursor: &mut ShardCursor,
     decode: ItemDecoder<T>,
     names: Vec<String>,
-) -> Result<Vec<RemovedNode<T>>> {
+) -> Result<Vec<RevocableItems<RemovedNode<T>>>> {
     let shard = Arc::clone(cursor.current_shard());
     let session = shard.queue.zk.until_answered().live_session().await?;
     let reads = names
@@ -125,12 +128,12 @@ async fn remove_named_items<T: Send + 'static>(
     }
 
     let read_names: Vec<_> = nodes.iter().map(|(node, _)| node.name.clone()).collect();
-    let task = tokio::spawn(async move { shard.delete_items(&session, nodes).await });
+    let deletion = async move { shard.delete_items(&session, nodes).await };
     let mut removed = Vec::new();
     let mut is_item_gone = false;
-    match task.await.map_err(on_task_failure)? {
-        Ok(Some(nodes)) => removed = nodes,
-        Ok(None) => is_item_gone = true,
+    match run_removal(&cursor.current_shard().queue.zk, deletion).await {
+        Ok(nodes) if nodes.len() < read_names.len() => is_item_gone = true,
+        Ok(nodes) => removed = nodes,
         Err(Error::Client(error)) => match find_rejected_item(&read_names, &error) {
             Some(name) => errors.push((name.clone(), error)),
             None => return Err(error.into()),
@@ -193,12 +196,12 @@ impl QueueShard {
         Ok(removed)
     }
 
-    /// Deletes all these znodes, or returns `None` if one of them is gone.
+    /// Deletes all these znodes, or none if one of them is gone.
     async fn delete_items<T>(
         self: &Arc<Self>,
         zk: &Handle,
         nodes: Vec<(ItemNode<T>, Vec<Acl>)>,
-    ) -> Result<Option<Vec<RemovedNode<T>>>> {
+    ) -> Result<Vec<RemovedNode<T>>> {
         let mut txn = item_txn(zk);
         let mut items = Vec::new();
         for (ItemNode { name, node, .. }, _) in &nodes {
@@ -209,12 +212,12 @@ impl QueueShard {
 
         let is_deleted = commit_if_present(zk, txn, &items).await?;
         if !is_deleted {
-            return Ok(None);
+            return Ok(Vec::new());
         }
         let removed = nodes
             .into_iter()
             .map(|(node, acl)| RemovedNode::new(self, node, acl));
-        Ok(Some(removed.collect()))
+        Ok(removed.collect())
     }
 
     /// Returns a removed item to the queue. If a quota is full, this waits for room, because no
@@ -313,7 +316,7 @@ impl<T> Drop for RemovedNode<T> {
         let czxid = self.czxid;
         let format = shard.queue.options.format;
         let data = format.keep_last_items(self.data.clone(), self.items.len());
-        self.shard.queue.zk.recipe_runtime().spawn(async move {
+        self.shard.queue.zk.spawn_final_task(async move {
             let result = shard.put_back(&name, czxid, &data, &acl).await;
             if let Err(error) = result {
                 let path = shard.item_path(&name);

@@ -25,6 +25,7 @@ mod item_node;
 mod items;
 mod producer;
 mod queues;
+mod removal_task;
 mod shard;
 mod unclaimed_items;
 

@@ -7,6 +7,7 @@
 
 mod connection;
 pub(crate) mod deferred_close;
+pub(crate) mod final_tasks;
 pub(crate) mod in_flight_limit;
 pub(crate) mod marker_refusals;
 pub(crate) mod members;
@@ -36,6 +37,7 @@ use crate::driver::connection::{
     DialFuture, DialProgress, LookupResult, ServerConnection, wait_until_ready,
 };
 use crate::driver::deferred_close::DeferredClose;
+use crate::driver::final_tasks::FinalTasks;
 use crate::driver::in_flight_limit::InFlightLimit;
 use crate::driver::members::MembershipUpdate;
 use crate::driver::session_info::SessionInfo;
@@ -44,6 +46,7 @@ use crate::error::{ErrorKind, Result};
 use crate::metrics;
 use crate::net::dial::Dialer;
 use crate::net::host_list::{HostList, ServerAddress};
+use crate::runtimes::EXIT_FINAL_TASKS_WAIT_MAX;
 use crate::session::token::SessionToken;
 use crate::session::{Reply, Session, SessionAction, SessionConfig, WatcherId};
 use crate::state::{CloseReport, SessionEnd, State};
@@ -77,6 +80,7 @@ pub(crate) struct DriverChannels {
     /// The error of the last attempt to connect.
     pub(crate) last_connect_error: watch::Receiver<String>,
     pub(crate) deferred_close: Weak<DeferredClose>,
+    pub(crate) final_tasks: FinalTasks,
 }
 
 /// Starts the task of a client. The task ends when the session has stopped, after
@@ -116,6 +120,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
     let weak_changes = state_changes.downgrade();
     let deferred_close = Arc::new(DeferredClose::new(settings.runtimes.is_shared));
     let weak_close = Arc::downgrade(&deferred_close);
+    let final_tasks = FinalTasks::default();
 
     let driver = Driver {
         inbox: CommandReceiver(inbox),
@@ -143,6 +148,8 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         state_changes,
         first_session: Some(first_out),
         last_connect_error: failure_out,
+        final_tasks: final_tasks.clone(),
+        pending_close: None,
         close_waiters: Vec::new(),
         detach_waiters: Vec::new(),
     };
@@ -158,6 +165,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         first_session,
         last_connect_error,
         deferred_close: weak_close,
+        final_tasks,
     }
 }
 
@@ -191,6 +199,9 @@ struct Driver {
     event_senders: HashMap<WatcherId, EventSender>,
     /// The open session.
     session_info: Option<Arc<SessionInfo>>,
+    final_tasks: FinalTasks,
+    /// A call of `close` or `detach` that waits for the final tasks.
+    pending_close: Option<BoxFuture<'static, CloseRequest>>,
 
     // The other ends of the `DriverChannels`.
     sessions: watch::Sender<Arc<SessionInfo>>,
@@ -227,11 +238,19 @@ impl Drop for Driver {
     }
 }
 
+/// A call of `close` or `detach`.
+#[derive(Clone, Copy)]
+struct CloseRequest {
+    deadline: Duration,
+    is_detach: bool,
+}
+
 /// Why the task woke up.
 enum WakeReason {
     /// The number of received commands. Zero means that all handles were dropped.
     Commands(usize),
     ProcessExit,
+    FinalTasksFinished(CloseRequest),
     SocketReady,
     LookupFinished(LookupResult),
     DialProgress(io::Result<DialProgress>),
@@ -243,7 +262,11 @@ enum WakeReason {
 impl Driver {
     /// The exit of the process waits until `exit_delay` is dropped.
     async fn run(mut self, exit: CancellationToken, exit_delay: TaskTrackerToken) {
-        let mut exit = pin!(exit.cancelled());
+        let final_tasks = self.final_tasks.clone();
+        let mut exit = pin!(async {
+            exit.cancelled().await;
+            final_tasks.finish(EXIT_FINAL_TASKS_WAIT_MAX).await;
+        });
         let mut commands = Vec::with_capacity(COMMANDS_PER_BATCH_MAX);
         let mut inbox_open = true;
         let mut timer = Box::pin(tokio::time::sleep_until(self.clock_origin));
@@ -271,7 +294,11 @@ impl Driver {
                 count = inbox.recv_many(&mut commands, COMMANDS_PER_BATCH_MAX), if reads_inbox => {
                     WakeReason::Commands(count)
                 }
-                () = &mut exit => WakeReason::ProcessExit,
+                // The commands from before the exit come first.
+                () = &mut exit, if !is_new_turn => WakeReason::ProcessExit,
+                request = await_if_some(self.pending_close.as_mut()) => {
+                    WakeReason::FinalTasksFinished(request)
+                }
                 () = wait_until_ready(self.connection.as_mut(), writing) => WakeReason::SocketReady,
                 Some(lookup) = self.lookups.next() => WakeReason::LookupFinished(lookup),
                 dialed = await_if_some(self.pending_dial.as_mut()) => {
@@ -291,7 +318,7 @@ impl Driver {
             match wake {
                 WakeReason::Commands(0) => {
                     inbox_open = false;
-                    self.session.close(now, DRAIN_TIMEOUT_ON_DROP);
+                    self.request_close(now, DRAIN_TIMEOUT_ON_DROP, false);
                 }
                 WakeReason::Commands(_) => {
                     // After a pause of the process, the connection may have to be given up first.
@@ -307,6 +334,7 @@ impl Driver {
                     // Errors would make other threads of the application panic during the exit.
                     return std::future::pending().await;
                 }
+                WakeReason::FinalTasksFinished(request) => self.begin_close(now, request),
                 WakeReason::SocketReady => self.read(now),
                 WakeReason::LookupFinished(lookup) => self.on_lookup_finished(now, lookup),
                 WakeReason::DialProgress(result) => self.on_dial_progress(now, result),
@@ -397,15 +425,43 @@ impl Driver {
                 result_sender,
             } => {
                 self.close_waiters.push(result_sender);
-                self.session.close(now, drain);
+                self.request_close(now, drain, false);
             }
             DriverCommand::Detach {
                 drain,
                 result_sender,
             } => {
                 self.detach_waiters.push(result_sender);
-                self.session.detach(now, drain);
+                self.request_close(now, drain, true);
             }
+        }
+    }
+
+    /// Closes or detaches the session after the final tasks. Only the first request counts.
+    fn request_close(&mut self, now: Duration, drain: Duration, is_detach: bool) {
+        if self.pending_close.is_some() {
+            return;
+        }
+        let deadline = now.saturating_add(drain);
+        let request = CloseRequest {
+            deadline,
+            is_detach,
+        };
+        self.final_tasks.closing.cancel();
+        if self.final_tasks.tracker.is_empty() {
+            return self.begin_close(now, request);
+        }
+        let finished = self.final_tasks.clone().finish(drain);
+        self.pending_close = Some(finished.map(move |()| request).boxed());
+    }
+
+    fn begin_close(&mut self, now: Duration, request: CloseRequest) {
+        self.pending_close = None;
+        let drain = request.deadline.saturating_sub(now);
+        if request.is_detach {
+            self.session.detach(now, drain);
+        } else {
+            self.session.close(now, drain);
         }
     }
 

@@ -20,6 +20,7 @@ use crate::command::DriverCommand;
 use crate::config::{AnyCredentials, ValidatedConfig};
 use crate::driver;
 use crate::driver::deferred_close::DeferredClose;
+use crate::driver::final_tasks::FinalTasks;
 use crate::driver::in_flight_limit::InFlightLimit;
 use crate::driver::session_info::SessionInfo;
 use crate::driver::state_stream::{StateChange, StateStream};
@@ -56,6 +57,7 @@ pub(crate) struct SharedClientState {
     pub(crate) random: RandomSource,
     pub(crate) runtimes: BackgroundRuntimes,
     deferred_close: Weak<DeferredClose>,
+    final_tasks: FinalTasks,
     pub(crate) marker_directory: String,
     pub(crate) listings: SharedListings,
     pub(crate) warnings: LoggedWarnings,
@@ -424,6 +426,7 @@ impl Client {
             random,
             runtimes,
             deferred_close: channels.deferred_close,
+            final_tasks: channels.final_tasks,
             marker_directory,
             listings: SharedListings::default(),
             warnings: LoggedWarnings::default(),
@@ -514,8 +517,9 @@ impl Client {
         Ok(())
     }
 
-    /// Ends the session. The client first waits up to `drain` for replies and for deletions in the
-    /// background. [`Duration::MAX`] means no limit. New requests fail with [`ErrorKind::Closed`].
+    /// Ends the session. Queues first put back the items that they have removed but not returned.
+    /// Then new requests fail with [`ErrorKind::Closed`], and the client waits for replies and for
+    /// deletions in the background. `drain` limits all this, and [`Duration::MAX`] means no limit.
     /// If the client was closed before, the report is empty.
     ///
     /// The terms of the session's guards end before the client sends the request. Other clients get

@@ -1,6 +1,8 @@
 //! The methods of a handle that only the recipes use. They can change in any release.
 
 use tokio::runtime;
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 use zk_proto::path::parent_of;
 
 use super::{Handle, SessionRef};
@@ -25,6 +27,22 @@ impl Handle {
     #[must_use]
     pub fn deadline_runtime(&self) -> &runtime::Handle {
         &self.0.shared.runtimes.deadlines
+    }
+
+    /// Starts a task for which `close`, `detach` and the exit of the process wait, within their
+    /// time limits. The client accepts requests meanwhile.
+    pub fn spawn_final_task(
+        &self,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> JoinHandle<()> {
+        let tracker = &self.0.shared.final_tasks.tracker;
+        tracker.spawn_on(task, self.recipe_runtime())
+    }
+
+    /// Cancelled when the client begins to wait for its [final tasks](Self::spawn_final_task).
+    #[must_use]
+    pub fn closing_token(&self) -> &CancellationToken {
+        &self.0.shared.final_tasks.closing
     }
 
     /// The approximate number of the client's unanswered requests.
