@@ -9,7 +9,7 @@ use zk_testkit::{Direction, OpCode};
 
 use crate::common::{
     LOCK_DIR, ProxiedClient, or_timeout, run_until_blocked, start_direct_and_proxied,
-    start_with_client, start_with_proxied_clients,
+    start_with_client, start_with_proxied_clients, use_test_runtime,
 };
 
 const SHORT_WAIT: Duration = Duration::from_millis(20);
@@ -50,6 +50,7 @@ fn barrier_of_three(client: &ProxiedClient) -> DoubleBarrier {
 
 #[tokio::test]
 async fn members_begin_and_end_together_again_and_again() {
+    use_test_runtime();
     let (server, [a, b, c]) = start_with_proxied_clients().await;
     for op in [
         OpCode::CREATE2,
@@ -166,6 +167,7 @@ async fn a_removal_whose_reply_is_lost_keeps_the_next_barrier() {
 /// Each request of a member that leaves is delayed in turn, while the next round tries to begin.
 #[tokio::test]
 async fn a_member_that_leaves_late_keeps_ready_of_the_next_round() {
+    use_test_runtime();
     let (_server, zk, slow) = start_direct_and_proxied().await;
     for steps in 0.. {
         let path = format!("/{steps}");
@@ -187,6 +189,7 @@ async fn a_member_that_leaves_late_keeps_ready_of_the_next_round() {
 /// Two clients find the "ready" of a round whose members have all failed.
 #[tokio::test]
 async fn a_client_that_ends_a_failed_round_late_keeps_ready_of_the_next_round() {
+    use_test_runtime();
     let (_server, zk, slow) = start_direct_and_proxied().await;
     for steps in 0..8 {
         let (path, ready) = (format!("/{steps}"), format!("/{steps}/ready"));

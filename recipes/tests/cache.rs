@@ -14,7 +14,7 @@ use zk_testkit::{OpCode, TestServer};
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
     ProxiedClient, next_session, or_timeout, start_direct_and_proxied, start_with_client,
-    start_with_proxied_clients,
+    start_with_proxied_clients, use_test_runtime,
 };
 
 /// Formats a change as text: `+` for created, `~` for changed, `-` for deleted, `=` for complete.
@@ -348,6 +348,7 @@ async fn a_change_whose_event_the_server_withheld_is_found() {
 
 #[tokio::test]
 async fn a_change_costs_one_read_and_bookkeeping_znodes_are_hidden() {
+    use_test_runtime();
     let (_server, zk, client) = start_direct_and_proxied().await;
     for path in ["/a/.zk-markers/old", "/a/1", "/a/2"] {
         zk.ensure(path).await.unwrap();

@@ -15,8 +15,8 @@ use zk_testkit::OpCode;
 
 use crate::cache::{forbid_reading, wait_for_condition};
 use crate::common::{
-    next_session, or_timeout, start_direct_and_proxied, start_server, start_with_client,
-    start_with_proxied_clients,
+    client_builder, connect_to, next_session, or_timeout, start_direct_and_proxied, start_server,
+    start_with_client, start_with_proxied_clients, use_test_runtime,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,7 +179,7 @@ async fn a_program_starts_with_the_last_valid_value_without_a_server() {
     let directory = tempfile::tempdir().unwrap();
     let options = ConfigOptions::default().file(directory.path().join("limits.json"));
     let mut server = start_server().await;
-    let zk = server.client().await.unwrap();
+    let zk = connect_to(&server).await;
     let store = ConfigStore::new(&zk, "/c");
     store.publish(&service_limits(1)).await.unwrap();
     let config = Config::<ServiceLimits>::with_options(&zk, "/c", options.clone());
@@ -190,7 +190,7 @@ async fn a_program_starts_with_the_last_valid_value_without_a_server() {
     drop(config);
 
     server.stop().await.unwrap();
-    let connect = zk_testkit::client_builder()
+    let connect = client_builder()
         .servers(server.connect_string())
         .connect_timeout(Duration::from_millis(100));
     let offline = connect.connect_in_background().await.unwrap();
@@ -223,6 +223,7 @@ async fn a_value_whose_reply_is_lost_does_not_replace_a_later_one() {
 /// withdrawal, the staged znode has the same version again.
 #[tokio::test]
 async fn a_value_that_is_staged_during_a_promotion_is_not_lost() {
+    use_test_runtime();
     let (_server, zk, client) = start_direct_and_proxied().await;
     for is_withdrawn in [false, true] {
         for steps in 0.. {
@@ -420,7 +421,7 @@ async fn a_panic_of_the_check_refuses_only_that_value() {
 #[tokio::test]
 async fn revisions_and_staged_values_are_as_protected_as_the_value() {
     let (server, unauthenticated) = start_with_client().await;
-    let zk = zk_testkit::client_builder()
+    let zk = client_builder()
         .servers(server.address().to_string())
         .auth("digest", "app:secret")
         .connect()

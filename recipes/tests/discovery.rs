@@ -16,7 +16,7 @@ use zk_testkit::{Direction, OpCode};
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
     ProxiedClient, next_session, or_timeout, run_until_blocked, start_direct_and_proxied,
-    start_with_client,
+    start_with_client, use_test_runtime,
 };
 
 fn instance(id: &str) -> ServiceInstance {
@@ -252,6 +252,7 @@ async fn a_host_comes_first_in_proportion_to_its_weight(zk: Client) {
 /// The update replaces the data of a registration that it has not read.
 #[tokio::test]
 async fn a_registration_during_an_update_keeps_its_data() {
+    use_test_runtime();
     let (_server, zk, client) = start_direct_and_proxied().await;
     let registry = Registry::<Value>::new(&zk, "/services");
     let register = || registry.register(instance("1").port(1)).unwrap();
@@ -303,6 +304,7 @@ async fn a_published_instance_outlives_the_registration_that_it_replaces() {
 /// Each request of `update` is delayed in turn, while another client publishes the instance again.
 #[tokio::test]
 async fn a_late_update_keeps_an_instance_that_was_published_again() {
+    use_test_runtime();
     let (_server, zk, client) = start_direct_and_proxied().await;
     let own = Registry::<()>::new(&client.zk, "/s");
     let other = Registry::new(&zk, "/s");
@@ -483,6 +485,7 @@ async fn a_failed_instance_returns_after_its_cooldown() {
 
 #[tokio::test]
 async fn a_provider_is_stale_during_a_wrong_acl_and_then_recovers() {
+    use_test_runtime();
     let (_server, zk, client) = start_direct_and_proxied().await;
     let registry = Registry::new(&zk, "/s");
     registry.publish(instance("1")).await.unwrap();
@@ -526,6 +529,7 @@ async fn errors_name_the_invalid_argument_of_a_service() {
 
 #[tokio::test]
 async fn the_owner_of_a_registration_accepts_an_update() {
+    use_test_runtime();
     let (_server, zk, owner) = start_direct_and_proxied().await;
     let registration = Registry::new(&owner.zk, "/s")
         .register(instance("1"))

@@ -13,6 +13,7 @@ use crate::common::*;
 
 #[tokio::test]
 async fn try_acquire_does_not_wait_behind_a_client_that_needs_several_permits() {
+    use_test_runtime();
     let (_server, zk, client) = start_direct_and_proxied().await;
     let (own, other) = (
         Semaphore::new(&zk, "/s", 3),
@@ -199,6 +200,7 @@ async fn a_value_that_no_reader_could_decode_is_not_written() {
 
 #[tokio::test]
 async fn a_wait_survives_the_deletion_of_its_directory_before_any_request() {
+    use_test_runtime();
     let (_server, admin, client) = start_direct_and_proxied().await;
     let zk = &client.zk;
     for recipe in ["semaphore", "upgradable", "barrier", "lease"] {
@@ -277,6 +279,7 @@ async fn a_call_that_fails_after_its_write_has_an_unknown_outcome() {
 
 #[tokio::test]
 async fn many_abandoned_creates_share_the_search_for_their_znodes() {
+    use_test_runtime();
     const CALLS: usize = 300;
     let (_server, zk, client) = start_direct_and_proxied().await;
     zk.ensure(LOCK_DIR).await.unwrap();

@@ -14,7 +14,9 @@ use zk_recipes::tasks::{CommitOptions, Decision, Task, WorkOptions};
 use zk_recipes::*;
 use zk_testkit::Ensemble;
 
-use crate::common::{HANG_TIMEOUT, LOCK_DIR, LONG_SESSION_TIMEOUT, or_timeout, run_until_blocked};
+use crate::common::{
+    HANG_TIMEOUT, LOCK_DIR, LONG_SESSION_TIMEOUT, client_builder, or_timeout, run_until_blocked,
+};
 
 /// Returns an ensemble, a client of its leader, and a client of a follower.
 async fn start_ensemble() -> (Ensemble, Client, Client) {
@@ -31,7 +33,7 @@ async fn start_ensemble() -> (Ensemble, Client, Client) {
 }
 
 async fn connect_client(servers: String) -> Client {
-    let builder = zk_testkit::client_builder()
+    let builder = client_builder()
         .servers(servers)
         .session_timeout(LONG_SESSION_TIMEOUT);
     let builder = builder

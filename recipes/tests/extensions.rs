@@ -13,11 +13,11 @@ use zk_recipes::{AtomicLong, ChildrenCache, LeaderLatch, Mutex, Queue, RwLock, S
 use zk_testkit::{FaultProxy, Frame, FrameContent, TestServer};
 
 use crate::common::clock::{freeze_clock, start_server_on_real_clock};
-use crate::common::{ProxiedClient, or_timeout};
+use crate::common::{ProxiedClient, client_builder, connect_to, or_timeout, use_test_runtime};
 
 async fn connect(server: &TestServer, has_extensions: bool) -> (Client, FaultProxy) {
     let proxy = server.proxy().await.unwrap();
-    let builder = zk_testkit::client_builder()
+    let builder = client_builder()
         .servers(proxy.connect_string())
         .extensions(has_extensions);
     let builder = builder
@@ -135,7 +135,7 @@ async fn a_take_is_one_request_and_gets_the_oldest_item() {
     let server = TestServer::start().await.unwrap();
     let clients = join_all((0..4).map(|_| connect(&server, true))).await;
     let items = (0..2000).map(|n| n.to_string());
-    Queue::new(&server.client().await.unwrap(), "/q")
+    Queue::new(&*connect_to(&server).await, "/q")
         .put_all(items)
         .await
         .unwrap();
@@ -152,7 +152,7 @@ async fn a_take_is_one_request_and_gets_the_oldest_item() {
 #[ignore = "long: cargo xtask test slow"]
 async fn a_cache_fills_in_pages_and_reads_only_changes_after_a_lost_connection() {
     let server = TestServer::start().await.unwrap();
-    let (writer, (zk, proxy)) = (server.client().await.unwrap(), connect(&server, true).await);
+    let (writer, (zk, proxy)) = (connect_to(&server).await, connect(&server, true).await);
     writer.ensure("/c/.zk-keep").await.unwrap();
     create_children(&writer, "/c", 100_000).await;
     let cache = ChildrenCache::new(&zk, "/c");
@@ -226,9 +226,10 @@ fn listed_children(proxy: &FaultProxy, frames_before: usize) -> Vec<zk_proto::Ch
 /// The children of one transaction have equal digests. Many deletions use up the splits.
 #[tokio::test]
 async fn a_cache_finds_any_number_of_deletions_without_reading_data() {
+    use_test_runtime();
     const COUNT: usize = 12_000;
     let server = TestServer::start().await.unwrap();
-    let writer = server.client().await.unwrap();
+    let writer = connect_to(&server).await;
     let (zk, proxy) = connect(&server, true).await;
     create_children(&writer, "/c", COUNT).await;
     writer.ensure("/c/.zk-keep").await.unwrap();
@@ -328,9 +329,9 @@ async fn each_method_has_the_same_result_with_and_without_the_extensions() {
 #[tokio::test]
 async fn an_item_that_is_put_back_keeps_its_place() {
     let server = TestServer::start().await.unwrap();
-    let queue = Queue::new(&server.client().await.unwrap(), "/q");
+    let queue = Queue::new(&*connect_to(&server).await, "/q");
     queue.put_all(["1", "2", "3"]).await.unwrap();
-    let zk = server.client().await.unwrap();
+    let zk = connect_to(&server).await;
     let (name, node) = zk.take("/q", "queue-").await.unwrap().remove(0);
     zk.create(format!("/q/{name}"), node.data).await.unwrap();
     let mut items = queue.items();

@@ -11,8 +11,9 @@ use zk_testkit::{ErrorCode, OpCode, TestServer};
 
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
-    ProxiedClient, SHORT_SESSION_TIMEOUT, next_session, or_timeout, start_direct_and_proxied,
-    start_server, start_with_client, start_with_proxied_clients,
+    ProxiedClient, SHORT_SESSION_TIMEOUT, connect_to, next_session, or_timeout,
+    start_direct_and_proxied, start_server, start_with_client, start_with_proxied_clients,
+    use_test_runtime,
 };
 
 async fn wait_for_node(zk: &Client, path: &str, data: &str) {
@@ -65,7 +66,7 @@ async fn a_node_is_kept_alive_over_many_lost_connections_in_a_row() {
 #[tokio::test]
 async fn the_newest_of_two_nodes_replaces_the_other() {
     let (server, a) = start_with_client().await;
-    let b = server.client().await.unwrap();
+    let b = connect_to(&server).await;
     let old = PersistentNode::new(&a, "/a", "old");
     or_timeout(old.ready()).await.unwrap();
     let new = PersistentNode::new(&b, "/a", "new");
@@ -80,7 +81,7 @@ async fn the_newest_of_two_nodes_replaces_the_other() {
 #[tokio::test]
 async fn a_node_with_the_wait_option_waits_until_the_other_node_is_gone() {
     let (server, a) = start_with_client().await;
-    let b = server.client().await.unwrap();
+    let b = connect_to(&server).await;
     let options = PersistentNodeOptions::default().wait(true);
     let first = PersistentNode::new(&a, "/a", "first");
     or_timeout(first.ready()).await.unwrap();
@@ -368,6 +369,7 @@ async fn an_unanswered_create_of_an_earlier_session_does_not_replace_a_node() {
 
 #[tokio::test]
 async fn a_node_returns_with_its_last_accepted_data_after_a_rejected_change() {
+    use_test_runtime();
     let (_server, zk, client) = start_direct_and_proxied().await;
     let node = PersistentNode::new(&client.zk, "/a", "1");
     or_timeout(node.ready()).await.unwrap();

@@ -18,8 +18,8 @@ use zk_recipes::{
 use zk_testkit::OpCode;
 
 use crate::common::{
-    HANG_TIMEOUT, LOCK_DIR, ProxiedClient, list_lock_nodes, next_session, or_timeout,
-    start_with_proxied_clients,
+    HANG_TIMEOUT, LOCK_DIR, ProxiedClient, connect_to, list_lock_nodes, next_session, or_timeout,
+    start_with_proxied_clients, use_test_runtime,
 };
 
 fn latch(client: &ProxiedClient, id: &'static str) -> LeaderLatch {
@@ -64,6 +64,7 @@ async fn the_work_stops_when_the_leader_resigns() {
 /// no race between the two.
 #[tokio::test]
 async fn a_leader_keeps_its_znode_over_a_reconnect() {
+    use_test_runtime();
     let (_server, [client]) = start_with_proxied_clients().await;
     let options = LockOptions::default().loss(LossPolicy::OnSuspend);
     let mut roles = LeaderLatch::with_options(&client.zk, LOCK_DIR, "", options).roles();
@@ -128,7 +129,7 @@ async fn an_election_survives_the_deletion_of_its_directory() {
     let (server, [client]) = start_with_proxied_clients().await;
     let mut roles = latch(&client, "a").roles();
     let before = wait_for_leadership(&mut roles).await;
-    let operator = server.client().await.unwrap();
+    let operator = connect_to(&server).await;
     let delete = operator.txn().delete(before.path()).delete(LOCK_DIR);
     or_timeout(delete).await.unwrap();
     assert_eq!(or_timeout(before.lost()).await.reason, LossReason::Removed);
@@ -139,6 +140,7 @@ async fn an_election_survives_the_deletion_of_its_directory() {
 
 #[tokio::test]
 async fn a_release_by_a_follower_does_not_end_its_next_term() {
+    use_test_runtime();
     let (_server, [a, b]) = start_with_proxied_clients().await;
     let first = or_timeout(latch(&a, "a").campaign()).await.unwrap();
     let mut roles = latch(&b, "b").roles();
@@ -205,6 +207,7 @@ async fn a_candidate_has_curators_name() {
 
 #[tokio::test]
 async fn a_view_costs_one_list_and_one_read_and_creates_nothing() {
+    use_test_runtime();
     let (server, [watcher, candidate]) = start_with_proxied_clients().await;
     let view = LeaderView::new(&watcher.zk, LOCK_DIR);
     assert_eq!(or_timeout(view.get()).await.unwrap(), None);
@@ -232,6 +235,7 @@ async fn a_view_costs_one_list_and_one_read_and_creates_nothing() {
 /// CURATOR-105: if there is no election, a view sends its requests once and then waits.
 #[tokio::test]
 async fn a_view_sends_requests_only_after_a_change() {
+    use_test_runtime();
     let (_server, [watcher, candidate]) = start_with_proxied_clients().await;
     let view = LeaderView::new(&watcher.zk, LOCK_DIR);
     let mut seen = view.leaders();

@@ -15,7 +15,7 @@ use zk_testkit::{ErrorCode, FaultProxy, OpCode, TestServer};
 
 use crate::common::{
     LOCK_DIR, ProxiedClient, or_timeout, run_until_blocked, start_direct_and_proxied,
-    start_with_client, start_with_proxied_clients,
+    start_with_client, start_with_proxied_clients, use_test_runtime,
 };
 
 /// All recipes that have one holder at a time.
@@ -222,6 +222,7 @@ async fn readers_share_a_lock_and_writers_do_not() {
 /// CURATOR-276, CURATOR-621.
 #[tokio::test]
 async fn a_writer_that_becomes_a_reader_lets_readers_in_and_no_writer() {
+    use_test_runtime();
     let (server, [a, b]) = start_with_proxied_clients().await;
     let (lock, other) = (RwLock::new(&a.zk, LOCK_DIR), RwLock::new(&b.zk, LOCK_DIR));
     let writer = or_timeout(lock.write()).await.unwrap();
@@ -243,6 +244,7 @@ async fn a_writer_that_becomes_a_reader_lets_readers_in_and_no_writer() {
 
 #[tokio::test]
 async fn a_reader_becomes_a_writer_before_writers_that_wait() {
+    use_test_runtime();
     let (server, [a, b]) = start_with_proxied_clients().await;
     let (lock, other) = (RwLock::new(&a.zk, LOCK_DIR), RwLock::new(&b.zk, LOCK_DIR));
     let upgradable = or_timeout(lock.upgradable()).await.unwrap();
@@ -411,6 +413,7 @@ async fn a_writer_that_has_lost_the_lock_does_not_become_a_reader(zk: Client) {
 /// if one is free.
 #[tokio::test]
 async fn a_client_counts_the_permits_while_it_checks_its_turn() {
+    use_test_runtime();
     let (_server, zk, client) = start_direct_and_proxied().await;
     let _other = Semaphore::new(&zk, LOCK_DIR, 2).acquire().await.unwrap();
     for limit in [2, 1] {

@@ -6,7 +6,7 @@ use zk_client::ErrorKind;
 use zk_recipes::{Error, Mutex, Queue, TreeCache, TtlNode};
 use zk_testkit::OpCode;
 
-use crate::common::{ProxiedClient, or_timeout, start_server};
+use crate::common::{ProxiedClient, or_timeout, start_server, use_test_runtime};
 
 #[tokio::test]
 async fn recipes_report_a_server_before_3_6() {
@@ -28,6 +28,7 @@ async fn recipes_report_a_server_before_3_6() {
 
 #[tokio::test]
 async fn a_ttl_node_can_be_ephemeral_instead() {
+    use_test_runtime();
     let server = start_server().await;
     let old = ProxiedClient::connect(&server).await;
     old.proxy.reject_as_unimplemented([OpCode::CREATE_TTL]);

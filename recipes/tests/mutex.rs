@@ -17,8 +17,9 @@ use zk_testkit::{Direction, ErrorCode, FrameContent, OpCode};
 use crate::common::clock::{freeze_clock, skip_time, start_server_on_real_clock};
 use crate::common::{
     HANG_TIMEOUT, LOCK_DIR, LONG_SESSION_TIMEOUT, ProxiedClient, SHORT_SESSION_TIMEOUT,
-    list_lock_nodes, next_session, or_timeout, poll_then_drop, run_until_blocked,
-    start_direct_and_proxied, start_server, start_with_client, start_with_proxied_clients,
+    client_builder, connect_to, list_lock_nodes, next_session, or_timeout, poll_then_drop,
+    run_until_blocked, start_direct_and_proxied, start_server, start_with_client,
+    start_with_proxied_clients, use_test_runtime,
 };
 
 fn error_kind(error: &Error) -> &ErrorKind {
@@ -74,6 +75,7 @@ async fn a_contender_has_curators_name_and_its_data() {
 /// The herd effect (ZooKeeper's recipes guide, *Locks*).
 #[tokio::test]
 async fn a_release_wakes_one_contender() {
+    use_test_runtime();
     let (server, [holder]) = start_with_proxied_clients().await;
     let guard = holder.lock().await;
     let mut waiting = Vec::new();
@@ -171,6 +173,7 @@ async fn a_dropped_wait_leaves_no_watch() {
 /// A dropped `try_lock` or `release` must not leave a znode, after any number of polls.
 #[tokio::test]
 async fn a_dropped_try_or_release_leaves_no_contender() {
+    use_test_runtime();
     let (server, [client, next]) = start_with_proxied_clients().await;
     client.zk.create(LOCK_DIR, "").await.unwrap();
     let mut finished = false;
@@ -281,6 +284,7 @@ async fn try_run_returns_the_error_of_the_work_or_the_loss() {
 /// znode belongs to the dead session and is first in the queue until the servers delete it.
 #[tokio::test]
 async fn a_znode_of_a_dead_session_does_not_get_the_lock() {
+    use_test_runtime();
     let (server, [client, holder]) = start_with_proxied_clients().await;
     let held = holder.lock().await;
     let mut lock = client.enqueue_for_lock().await;
@@ -334,6 +338,7 @@ async fn a_session_resumed_as_another_one_loses_the_lock() {
 /// Curator's latch once deleted and created its znode at each reconnect (CURATOR-644).
 #[tokio::test]
 async fn a_reconnect_in_the_same_session_keeps_the_lock() {
+    use_test_runtime();
     let (server, [client]) = start_with_proxied_clients().await;
     client.zk.create(LOCK_DIR, "").await.unwrap();
     let guard = lock_and_wait_for_watch(&client).await;
@@ -342,7 +347,7 @@ async fn a_reconnect_in_the_same_session_keeps_the_lock() {
     assert_eq!(guard.loss(), None);
     assert_eq!(list_lock_nodes(&client.zk).await.len(), 1);
     // The client has restored the watch on its own znode.
-    let operator = server.client().await.unwrap();
+    let operator = connect_to(&server).await;
     operator.delete(guard.path()).await.unwrap();
     or_timeout(guard.lost()).await;
     assert_eq!(guard.loss().unwrap().reason, LossReason::Removed);
@@ -351,6 +356,7 @@ async fn a_reconnect_in_the_same_session_keeps_the_lock() {
 /// CURATOR-645: a reconnect must not delete the znode and create it again.
 #[tokio::test]
 async fn a_contender_keeps_its_place_over_a_reconnect() {
+    use_test_runtime();
     let (_server, [holder, client, next]) = start_with_proxied_clients().await;
     let held = holder.lock().await;
     let lock = client.enqueue_for_lock().await;
@@ -368,6 +374,7 @@ async fn a_contender_keeps_its_place_over_a_reconnect() {
 /// The connection is lost more often than the client repeats a read.
 #[tokio::test]
 async fn a_contender_outlasts_many_lost_connections() {
+    use_test_runtime();
     let (_server, operator, client) = start_direct_and_proxied().await;
     operator.create(LOCK_DIR, "").await.unwrap();
     // A retrying handle gives up before it has lost this many connections.
@@ -439,7 +446,7 @@ async fn a_disconnected_holder_stops_before_the_next_contender_holds() {
     let _frozen = freeze_clock();
     let server = start_server_on_real_clock().await;
     let proxy = server.proxy().await.unwrap();
-    let zk = zk_testkit::client_builder()
+    let zk = client_builder()
         .servers(proxy.connect_string())
         .session_timeout(LONG_SESSION_TIMEOUT)
         .disconnect_timeout(Duration::from_millis(500));
@@ -475,11 +482,12 @@ async fn the_policy_on_expiry_keeps_the_lock_until_the_session_ends() {
 
 #[tokio::test]
 async fn deleting_the_holders_znode_ends_the_lock() {
+    use_test_runtime();
     let (server, [client]) = start_with_proxied_clients().await;
     client.zk.create(LOCK_DIR, "").await.unwrap();
     let guard = lock_and_wait_for_watch(&client).await;
     client.wait_for_replies().await;
-    let operator = server.client().await.unwrap();
+    let operator = connect_to(&server).await;
     operator.delete(guard.path()).await.unwrap();
     or_timeout(guard.lost()).await;
     assert_eq!(guard.loss().unwrap().reason, LossReason::Removed);
@@ -493,7 +501,7 @@ async fn deleting_a_waiting_znode_only_costs_its_place() {
     let (server, [client, holder]) = start_with_proxied_clients().await;
     let guard = holder.lock().await;
     let lock = client.enqueue_for_lock().await;
-    let operator = server.client().await.unwrap();
+    let operator = connect_to(&server).await;
     for name in list_lock_nodes(&operator).await {
         let path = format!("{LOCK_DIR}/{name}");
         if path != guard.path() {
@@ -647,7 +655,7 @@ async fn deleting_the_directory_only_costs_a_contender_its_place() {
     let (server, [holder, client]) = start_with_proxied_clients().await;
     let guard = holder.lock().await;
     let lock = client.enqueue_for_lock().await;
-    let operator = server.client().await.unwrap();
+    let operator = connect_to(&server).await;
     let mut delete = operator.txn();
     for name in list_lock_nodes(&operator).await {
         delete = delete.delete(format!("{LOCK_DIR}/{name}"));
@@ -764,6 +772,7 @@ fn a_guard_may_be_dropped_outside_of_any_runtime() {
 /// An overloaded server drops requests. This must end neither a lock nor the wait for one.
 #[tokio::test]
 async fn an_overloaded_server_ends_no_lock_and_no_wait() {
+    use_test_runtime();
     let (server, [client, next]) = start_with_proxied_clients().await;
     client.zk.create(LOCK_DIR, "").await.unwrap();
     let watched = client
@@ -799,6 +808,7 @@ async fn a_stored_term_does_not_keep_the_session() {
 
 #[tokio::test]
 async fn participants_are_listed_and_the_holder_can_be_revoked() {
+    use_test_runtime();
     let (server, [client, next]) = start_with_proxied_clients().await;
     let mutex = Mutex::with_options(&client.zk, LOCK_DIR, LockOptions::default().data("a"));
     let guard = or_timeout(mutex.lock()).await.unwrap();

@@ -14,8 +14,9 @@ use zk_testkit::{Direction, ErrorCode, Frame, OpCode};
 
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
-    LONG_SESSION_TIMEOUT, ProxiedClient, assert_term_lost, next_session, or_timeout,
-    run_until_blocked, start_direct_and_proxied, start_with_client, start_with_proxied_clients,
+    LONG_SESSION_TIMEOUT, ProxiedClient, assert_term_lost, client_builder, connect_to,
+    next_session, or_timeout, run_until_blocked, start_direct_and_proxied, start_with_client,
+    start_with_proxied_clients, use_test_runtime,
 };
 
 async fn take_item(items: &mut Items) -> String {
@@ -118,6 +119,7 @@ async fn a_consumer_that_takes_too_long_loses_the_item() {
 
 #[tokio::test]
 async fn a_consumer_that_stops_polling_does_not_keep_an_item() {
+    use_test_runtime();
     let (_server, zk, client) = start_direct_and_proxied().await;
     for steps in 0.. {
         let path = format!("/q{steps}");
@@ -452,6 +454,7 @@ async fn a_batch_with_a_lost_claim_is_not_acknowledged() {
 
 #[tokio::test]
 async fn a_batch_waits_until_it_fits_and_skips_dead_items() {
+    use_test_runtime();
     let (_server, zk) = start_with_client().await;
     let queue = Queue::with_options(&zk, "/q", QueueOptions::default().items_max(4));
     queue.put_all(["1", "not a number", "2"]).await.unwrap();
@@ -477,7 +480,7 @@ async fn consumers_with_overlapping_batches_take_each_item_once() {
     let (taken, mut all) = tokio::sync::mpsc::unbounded_channel();
     let mut consumers = tokio::task::JoinSet::new();
     for count in [1, 7, 20, 50] {
-        let (zk, taken) = (server.client().await.unwrap(), taken.clone());
+        let (zk, taken) = (connect_to(&server).await, taken.clone());
         consumers.spawn(async move {
             let mut batches = Queue::<u32>::with_codec(&zk, "/q", Json).item_batches(count);
             while let Some(batch) = batches.next().await {
@@ -538,6 +541,7 @@ async fn idle_consumer(client: &ProxiedClient, position: i32) -> Items {
 
 #[tokio::test]
 async fn an_item_wakes_only_a_few_of_many_idle_consumers() {
+    use_test_runtime();
     const CONSUMERS: usize = 12;
     const ITEMS: usize = 20;
     let (server, zk) = start_with_client().await;
@@ -592,6 +596,7 @@ async fn an_idle_consumer_gets_the_item_that_those_before_it_do_not_take() {
 
 #[tokio::test]
 async fn free_room_wakes_one_of_the_waiting_producers() {
+    use_test_runtime();
     let (server, zk) = start_with_client().await;
     let options = without_line_timeout().items_max(1);
     let queue = Queue::with_options(&zk, "/q", options.clone());
@@ -642,6 +647,7 @@ async fn a_consumer_behind_a_paused_consumer_gets_an_item() {
 
 #[tokio::test]
 async fn a_producer_behind_a_large_put_that_is_not_polled_gets_free_room() {
+    use_test_runtime();
     let (_server, [client]) = start_with_proxied_clients().await;
     let queue = Queue::with_options(&client.zk, "/q", QueueOptions::default().items_max(2));
     queue.put_all(["1", "2"]).await.unwrap();
@@ -658,6 +664,7 @@ async fn a_producer_behind_a_large_put_that_is_not_polled_gets_free_room() {
 
 #[tokio::test]
 async fn a_producer_that_may_not_join_the_line_gets_free_room() {
+    use_test_runtime();
     let (_server, zk) = start_with_client().await;
     let queue = Queue::with_options(&zk, "/q", QueueOptions::default().items_max(1));
     queue.put("1").await.unwrap();
@@ -742,7 +749,7 @@ async fn failed_items_come_back_alone_and_do_not_starve_the_others() {
 async fn a_reply_after_the_request_timeout_loses_no_item() {
     let server = start_server_on_real_clock().await;
     let (proxy, timeout) = (server.proxy().await.unwrap(), Duration::from_secs(600));
-    let builder = zk_testkit::client_builder().servers(proxy.connect_string());
+    let builder = client_builder().servers(proxy.connect_string());
     let builder = builder
         .session_timeout(LONG_SESSION_TIMEOUT)
         .request_timeout(timeout);
@@ -790,7 +797,7 @@ async fn an_unreadable_item_does_not_stop_the_others() {
 #[tokio::test]
 async fn a_tenant_needs_rights_only_on_the_path_of_the_queue() {
     let (server, admin) = start_with_client().await;
-    let builder = zk_testkit::client_builder().servers(server.connect_string());
+    let builder = client_builder().servers(server.connect_string());
     let zk = builder
         .marker_directory("/tenants/q/.zk-markers")
         .connect()
@@ -908,6 +915,7 @@ async fn replace_queue(zk: &Client, item: &str) {
 
 #[tokio::test]
 async fn an_acknowledgement_spares_a_new_item_with_the_same_name() {
+    use_test_runtime();
     let (_server, zk, client) = start_direct_and_proxied().await;
     replace_queue(&zk, "1").await;
     let mut deliveries = Queue::new(&client.zk, "/q").deliveries();
@@ -943,6 +951,7 @@ async fn an_acknowledgement_spares_a_new_item_with_the_same_name() {
 
 #[tokio::test]
 async fn a_consumer_that_has_read_an_old_item_spares_the_new_one() {
+    use_test_runtime();
     for old in ["1", "not a number"] {
         let (server, zk) = start_with_client().await;
         let client = ProxiedClient::connect_without_extensions(&server).await;
@@ -1012,6 +1021,7 @@ async fn consumers_with_different_chroots_share_the_claims_or_are_refused() {
 
 #[tokio::test]
 async fn the_longest_item_moves_to_the_dead_letters() {
+    use_test_runtime();
     let (_server, [ProxiedClient { zk, proxy }]) = start_with_proxied_clients().await;
     let queue = Queue::with_options(&zk, "/q", QueueOptions::default().deliveries_max(1));
     let mut bytes = 0xf_ffff - 100;

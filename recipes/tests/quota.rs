@@ -11,7 +11,10 @@ use zk_recipes::tasks::{Task, WorkOptions};
 use zk_recipes::{ConfigStore, Queue, TaskPool, TwoPhaseCommit};
 use zk_testkit::{OpCode, TestServer};
 
-use crate::common::{ProxiedClient, or_timeout, start_direct_and_proxied, start_with_client};
+use crate::common::{
+    ProxiedClient, connect_to, or_timeout, start_direct_and_proxied, start_with_client,
+    use_test_runtime,
+};
 
 /// Sets a hard quota that allows `room` more znodes than `path` has now.
 async fn limit_znodes(zk: &Client, path: &str, room: usize) {
@@ -30,7 +33,7 @@ async fn limit_znodes(zk: &Client, path: &str, room: usize) {
 
 /// Connects a client whose chroot is `/app`.
 async fn connect_tenant(server: &TestServer) -> Client {
-    server.client().await.unwrap().chroot("/app").unwrap()
+    connect_to(server).await.chroot("/app").unwrap()
 }
 
 #[tokio::test]
@@ -86,6 +89,7 @@ async fn a_consumer_without_a_key_reports_a_lost_reply() {
 
 #[tokio::test]
 async fn a_dropped_stream_waits_for_room_to_put_an_item_back() {
+    use_test_runtime();
     let (server, zk) = start_with_client().await;
     let two_items = b"\0\x01\0\x01\x01\0\0\0\x01a\x01\0\0\0\x01b\x02";
     zk.ensure("/q").await.unwrap();
@@ -157,14 +161,14 @@ async fn the_first_consumers_empty_a_queue_that_has_filled_the_tree() {
         TestServer::start_with(|config| config.limits.tree_bytes_max = NonZeroUsize::new(1 << 20))
             .await
             .unwrap();
-    let producer = Queue::new(&server.client().await.unwrap(), "/q");
+    let producer = Queue::new(&*connect_to(&server).await, "/q");
     for bytes in [100_000, 10_000, 1_000, 0] {
         while producer.put(vec![0_u8; bytes]).await.is_ok() {}
     }
     let error = producer.put("").await.unwrap_err();
     assert_eq!(error.kind(), Some(&ErrorKind::QuotaExceeded));
 
-    let queue = Queue::new(&server.client().await.unwrap(), "/q");
+    let queue = Queue::new(&*connect_to(&server).await, "/q");
     let delivery = or_timeout(queue.deliveries().next())
         .await
         .unwrap()
@@ -186,7 +190,7 @@ async fn items_empty_a_queue_in_a_tree_above_its_limit() {
         })
     };
     let mut server = start(4 << 20).await.unwrap();
-    let zk = server.client().await.unwrap();
+    let zk = connect_to(&server).await;
     Queue::new(&zk, "/q").put_all(["a", "b"]).await.unwrap();
     for path in ["/large", "/larger"] {
         zk.create(path, vec![0; 900_000]).await.unwrap();
@@ -194,7 +198,7 @@ async fn items_empty_a_queue_in_a_tree_above_its_limit() {
     server.stop().await.unwrap();
 
     let server = start(1 << 20).await.unwrap();
-    let zk = server.client().await.unwrap();
+    let zk = connect_to(&server).await;
     let error = zk.create("/lock", "").ephemeral().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::QuotaExceeded);
     let mut items = Queue::new(&zk, "/q").items();

@@ -20,8 +20,9 @@ use zk_recipes::{
 
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
-    ProxiedClient, SHORT_SESSION_TIMEOUT, assert_term_lost, next_session, or_timeout,
+    ProxiedClient, SHORT_SESSION_TIMEOUT, assert_term_lost, connect_to, next_session, or_timeout,
     start_direct_and_proxied, start_server, start_with_client, start_with_proxied_clients,
+    use_test_runtime,
 };
 
 const PARTITIONED_ITEMS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
@@ -113,6 +114,7 @@ async fn an_item_passes_on_only_when_its_partition_is_dropped(zk: Client) {
 
 #[tokio::test]
 async fn a_member_keeps_its_items_over_a_reconnect() {
+    use_test_runtime();
     let (_server, [client]) = start_with_proxied_clients().await;
     let mut partitions = partitioner(&client.zk).join("host-1");
     let held = take_partitions(&mut partitions, 6).await;
@@ -156,7 +158,7 @@ async fn a_member_without_a_connection_stops_before_another_begins() {
 #[tokio::test]
 async fn the_newest_of_two_members_with_one_id_gets_the_items() {
     let (server, old) = start_with_client().await;
-    let new = server.client().await.unwrap();
+    let new = connect_to(&server).await;
     let mut of_old = partitioner(&old).join("host-1");
     let held = take_partitions(&mut of_old, 6).await;
     let mut of_new = partitioner(&new).join("host-1");
@@ -487,7 +489,7 @@ async fn a_time_lease_outlasts_the_session_of_its_holder() {
     let session = client.expire_session(&server).await;
     next_session(&client.zk, &session).await;
     assert!(held.is_held());
-    let zk = server.client().await.unwrap();
+    let zk = connect_to(&server).await;
     assert!(
         lease(&zk, "host-2")
             .try_acquire(HOUR)
@@ -679,6 +681,7 @@ async fn a_member_gets_its_task_after_many_lost_connections() {
 /// another one, whose znode has the same version.
 #[tokio::test]
 async fn a_late_pause_does_not_recreate_a_removed_task() {
+    use_test_runtime();
     let (_server, zk, client) = start_direct_and_proxied().await;
     let (own, other) = (TaskPool::new(&client.zk, "/p"), TaskPool::new(&zk, "/p"));
     for steps in 0.. {

@@ -12,8 +12,8 @@ use zk_recipes::{
 use zk_testkit::{ErrorCode, OpCode};
 
 use crate::common::{
-    ProxiedClient, next_session, or_timeout, start_direct_and_proxied, start_server,
-    start_with_proxied_clients,
+    ProxiedClient, connect_to, next_session, or_timeout, start_direct_and_proxied, start_server,
+    start_with_proxied_clients, use_test_runtime,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -99,7 +99,7 @@ async fn no_id_is_allocated_twice() {
     let server = start_server().await;
     let mut clients = Vec::new();
     for _ in 0..3 {
-        clients.push(server.client().await.unwrap());
+        clients.push(connect_to(&server).await);
     }
     let take = async |zk: &Client| {
         let ids = IdAllocator::with_options(zk, "/ids", IdOptions::default().block(7));
@@ -176,7 +176,7 @@ async fn an_outdated_read_does_not_fail_a_comparison() {
 #[tokio::test]
 async fn the_fence_of_a_former_worker_fails_while_another_one_has_its_number() {
     let server = start_server().await;
-    let (zk, other) = tokio::try_join!(server.client(), server.client()).unwrap();
+    let (zk, other) = tokio::join!(connect_to(&server), connect_to(&server));
     let former = WorkerIds::new(&zk, "/w").acquire().await.unwrap();
     former.fence(other.txn()).await.unwrap();
     server.expire_session(zk.session().id()).await.unwrap();
@@ -186,6 +186,7 @@ async fn the_fence_of_a_former_worker_fails_while_another_one_has_its_number() {
 
 #[tokio::test]
 async fn clients_that_compete_for_a_counter_waste_few_writes() {
+    use_test_runtime();
     const CLIENTS: usize = 10;
     const ROUNDS: usize = 40;
     let server = start_server().await;

@@ -8,7 +8,7 @@ use zk_recipes::{Config, TtlNode};
 use zk_testkit::{ErrorCode, OpCode};
 
 use crate::cache::wait_for_condition;
-use crate::common::{or_timeout, start_with_client, start_with_proxied_clients};
+use crate::common::{or_timeout, start_with_client, start_with_proxied_clients, use_test_runtime};
 
 /// Returns the warnings of this thread during `work`.
 pub(crate) async fn record_warnings(work: impl Future<Output = ()>) -> String {
@@ -25,6 +25,7 @@ pub(crate) async fn record_warnings(work: impl Future<Output = ()>) -> String {
 
 #[tokio::test]
 async fn a_config_warns_when_its_value_is_emptied() {
+    use_test_runtime();
     let (_server, zk) = start_with_client().await;
     zk.create("/c", "1").await.unwrap();
     let config = Config::<u32>::new(&zk, "/c");
@@ -38,6 +39,7 @@ async fn a_config_warns_when_its_value_is_emptied() {
 
 #[tokio::test]
 async fn a_ttl_node_that_expires_during_its_renewal_does_not_warn() {
+    use_test_runtime();
     let (_server, [client]) = start_with_proxied_clients().await;
     let faults = [(); 3].map(|()| {
         client

@@ -17,8 +17,9 @@ pub(super) static REAL_TIME_RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     builder.worker_threads(1).enable_all().build().unwrap()
 });
 
-/// Starts the server for a test that changes its clock.
+/// Starts the server for a test that changes its clock. The test's clients use that clock.
 pub(crate) async fn start_server_on_real_clock() -> TestServer {
+    super::use_test_runtime();
     REAL_TIME_RUNTIME
         .spawn(super::start_server())
         .await

@@ -3,6 +3,7 @@
 
 pub(crate) mod clock;
 
+use std::cell::Cell;
 use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::task::JoinHandle;
-use zk_client::{Client, RetryPolicy, SessionRef};
+use zk_client::{Client, ClientBuilder, RetryPolicy, SessionRef};
 use zk_recipes::lock::MutexGuard;
 use zk_recipes::{Error, LockOptions, LossPolicy, Mutex, Result};
 use zk_testkit::{Direction, FaultProxy, OpCode, TestServer};
@@ -32,6 +33,32 @@ pub(crate) fn or_timeout<F: IntoFuture>(future: F) -> impl Future<Output = F::Ou
     tokio::time::timeout(HANG_TIMEOUT, future).map(|output| output.expect("the test hangs"))
 }
 
+thread_local! {
+    /// Each test has a thread of its own.
+    static USES_TEST_RUNTIME: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs the later clients of this test on its runtime, where they work only while the test waits.
+/// A test needs this if it changes the clock, reads thread-local values, or counts the steps of
+/// background tasks.
+pub(crate) fn use_test_runtime() {
+    USES_TEST_RUNTIME.set(true);
+}
+
+/// Builds a client on the library's threads, unless the test has called [`use_test_runtime`].
+pub(crate) fn client_builder() -> ClientBuilder {
+    if USES_TEST_RUNTIME.get() {
+        zk_testkit::client_builder()
+    } else {
+        Client::builder()
+    }
+}
+
+pub(crate) async fn connect_to(server: &TestServer) -> Client {
+    let builder = client_builder().servers(server.connect_string());
+    builder.connect().await.unwrap()
+}
+
 pub(crate) async fn start_server() -> TestServer {
     let server = TestServer::start_with(|config| {
         config.core.session_timeout_max = LONG_SESSION_TIMEOUT;
@@ -44,7 +71,7 @@ pub(crate) async fn start_server() -> TestServer {
 /// Starts a server and a client without a proxy.
 pub(crate) async fn start_with_client() -> (TestServer, Client) {
     let server = start_server().await;
-    let zk = server.client().await.unwrap();
+    let zk = connect_to(&server).await;
     (server, zk)
 }
 
@@ -79,20 +106,16 @@ impl ProxiedClient {
         server: &TestServer,
         session_timeout: Duration,
     ) -> Self {
-        Self::connect_with(
-            server,
-            zk_testkit::client_builder().session_timeout(session_timeout),
-        )
-        .await
+        Self::connect_with(server, client_builder().session_timeout(session_timeout)).await
     }
 
     /// Starts a client that works as with Apache's server.
     pub(crate) async fn connect_without_extensions(server: &TestServer) -> Self {
-        let builder = zk_testkit::client_builder().session_timeout(LONG_SESSION_TIMEOUT);
+        let builder = client_builder().session_timeout(LONG_SESSION_TIMEOUT);
         Self::connect_with(server, builder.extensions(false)).await
     }
 
-    async fn connect_with(server: &TestServer, builder: zk_client::ClientBuilder) -> Self {
+    async fn connect_with(server: &TestServer, builder: ClientBuilder) -> Self {
         let proxy = server.proxy().await.unwrap();
         let zk = builder
             .servers(proxy.connect_string())
