@@ -2,6 +2,7 @@
 
 mod barrier;
 mod cache;
+mod closing;
 mod common;
 mod config;
 mod discovery;

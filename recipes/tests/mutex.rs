@@ -685,7 +685,6 @@ async fn a_closed_client_ends_waits_and_locks() {
             .await
             .session_closed
     );
-    // The servers delete the znode and send the event before they reply to the close.
     or_timeout(guard.lost()).await;
     server.expect_only_nodes(&[LOCK_DIR]).await.unwrap();
 }

@@ -65,6 +65,34 @@ async fn assert_presents_certificate(builder: ClientBuilder) {
     assert!(identities.iter().any(|identity| identity.id == "CN=client"));
 }
 
+/// The lease outlives the runtime, so the client must encrypt and send its last bytes without one.
+#[tokio::test]
+async fn the_end_of_the_runtime_closes_the_session_after_its_last_lease() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let servers = Ensemble::builder(3).settings(|config| config.core.session_timeout_max = HOUR);
+    let ensemble = servers.secured().start().await.unwrap();
+    let mut config = ensemble.client_config();
+    config.session_timeout = HOUR;
+    let files = config.java_tls.take().unwrap();
+    let builder = ClientBuilder::from_config(config).rustls_config(build_rustls_config(&files));
+    let observer = builder.clone().connect().await.unwrap();
+
+    let work = async move {
+        let builder = builder.runtime(tokio::runtime::Handle::current());
+        let zk = builder.connect().await.unwrap();
+        zk.create("/alive", "").ephemeral().await.unwrap();
+        zk.session().lease()
+    };
+    let run = move || {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        builder.enable_all().build().unwrap().block_on(work)
+    };
+    drop(tokio::task::spawn_blocking(run).await.unwrap());
+
+    let deleted = tokio::time::timeout(HOUR / 30, observer.wait_until_deleted("/alive"));
+    deleted.await.expect("the session is closed").unwrap();
+}
+
 /// Finds each name except `unknown` at one address, and counts the lookups.
 #[derive(Debug)]
 struct CountingResolver {

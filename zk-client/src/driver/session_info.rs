@@ -128,3 +128,20 @@ impl SessionInfo {
         &self.ended
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn only_a_shorter_validity_wakes_the_timers() {
+        let info = SessionInfo::new(1, SessionId(1), Duration::from_secs(30), Instant::now());
+        for (seconds, wakes) in [(20, false), (25, false), (25, false), (7, true)] {
+            let shortened = info.validity_shortened.notified();
+            info.set_valid_until(Duration::from_secs(seconds));
+            assert_eq!(shortened.now_or_never().is_some(), wakes);
+        }
+    }
+}
