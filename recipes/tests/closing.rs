@@ -115,6 +115,9 @@ async fn a_put_back_without_a_server_delays_the_close_only_until_its_limit() {
     let _items = remove_without_returning(&consumer.zk, &observer).await;
     let _refused = consumer.proxy.refuse_connections();
     consumer.proxy.cut_connections();
-    let report = or_timeout(consumer.zk.close(Duration::from_millis(10))).await;
-    assert!(!report.session_closed);
+    let closes = [Duration::MAX, Duration::from_millis(10)].map(|drain| consumer.zk.close(drain));
+    for report in or_timeout(futures::future::join_all(closes)).await {
+        assert!(!report.session_closed);
+        assert!(report.cleanups_left > 0);
+    }
 }

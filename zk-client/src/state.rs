@@ -95,7 +95,7 @@ pub struct CloseReport {
     /// Number of requests that had no reply at the end of the time limit. They failed with
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub requests_failed: usize,
-    /// Number of znodes that the client had not deleted yet. Ephemeral znodes disappear with the
-    /// session.
+    /// Number of znodes that the client had not deleted yet, or had not put back into their queue.
+    /// Ephemeral znodes disappear with the session.
     pub cleanups_left: usize,
 }

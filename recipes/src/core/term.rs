@@ -232,9 +232,11 @@ impl Term {
     pub fn cancellation_token(&self) -> CancellationToken {
         let ended = self.ended.get_or_init(|| {
             // A client cancels the token of its session before it sends the request to close it.
-            let ended = match (self.first_part.fixed_deadline, self.first_part.session()) {
-                (None, Some(session)) => session.ended_token(),
-                _ => CancellationToken::new(),
+            let mut parts = self.node_terms();
+            let part = parts.find(|part| part.fixed_deadline.is_none());
+            let ended = match part.and_then(|part| part.session()) {
+                Some(session) => session.ended_token(),
+                None => CancellationToken::new(),
             };
             for part in self.node_terms() {
                 let mut dependents = part.dependents();

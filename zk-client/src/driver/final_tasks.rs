@@ -22,4 +22,18 @@ impl FinalTasks {
         // A task that is late ends with the client.
         let _timed_out = tokio::time::timeout(limit, self.tracker.wait()).await;
     }
+
+    /// Returns the number of tasks that end with the client, and warns about them.
+    pub(super) fn report_unfinished(&self) -> usize {
+        let count = self.tracker.len();
+        if count > 0 {
+            tracing::warn!(
+                target: "zk_client",
+                count,
+                "the client ends before its queues have put back their removed items, which may be \
+                 lost; call close() with more time"
+            );
+        }
+        count
+    }
 }

@@ -149,7 +149,8 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         first_session: Some(first_out),
         last_connect_error: failure_out,
         final_tasks: final_tasks.clone(),
-        pending_close: None,
+        pending_closes: FuturesUnordered::new(),
+        unfinished_tasks: 0,
         close_waiters: Vec::new(),
         detach_waiters: Vec::new(),
     };
@@ -200,8 +201,10 @@ struct Driver {
     /// The open session.
     session_info: Option<Arc<SessionInfo>>,
     final_tasks: FinalTasks,
-    /// A call of `close` or `detach` that waits for the final tasks.
-    pending_close: Option<BoxFuture<'static, CloseRequest>>,
+    /// The calls of `close` or `detach` that wait for the final tasks.
+    pending_closes: FuturesUnordered<BoxFuture<'static, CloseRequest>>,
+    /// The number of final tasks for which the close could not wait.
+    unfinished_tasks: usize,
 
     // The other ends of the `DriverChannels`.
     sessions: watch::Sender<Arc<SessionInfo>>,
@@ -296,7 +299,7 @@ impl Driver {
                 }
                 // The commands from before the exit come first.
                 () = &mut exit, if !is_new_turn => WakeReason::ProcessExit,
-                request = await_if_some(self.pending_close.as_mut()) => {
+                Some(request) = self.pending_closes.next() => {
                     WakeReason::FinalTasksFinished(request)
                 }
                 () = wait_until_ready(self.connection.as_mut(), writing) => WakeReason::SocketReady,
@@ -330,6 +333,7 @@ impl Driver {
                 }
                 WakeReason::ProcessExit => {
                     self.close_session_without_waiting();
+                    self.final_tasks.report_unfinished();
                     drop(exit_delay);
                     // Errors would make other threads of the application panic during the exit.
                     return std::future::pending().await;
@@ -437,11 +441,9 @@ impl Driver {
         }
     }
 
-    /// Closes or detaches the session after the final tasks. Only the first request counts.
+    /// Closes or detaches the session after the final tasks. The request whose wait ends first
+    /// counts.
     fn request_close(&mut self, now: Duration, drain: Duration, is_detach: bool) {
-        if self.pending_close.is_some() {
-            return;
-        }
         let deadline = now.saturating_add(drain);
         let request = CloseRequest {
             deadline,
@@ -452,11 +454,15 @@ impl Driver {
             return self.begin_close(now, request);
         }
         let finished = self.final_tasks.clone().finish(drain);
-        self.pending_close = Some(finished.map(move |()| request).boxed());
+        self.pending_closes
+            .push(finished.map(move |()| request).boxed());
     }
 
     fn begin_close(&mut self, now: Duration, request: CloseRequest) {
-        self.pending_close = None;
+        self.pending_closes.clear();
+        self.unfinished_tasks = self
+            .unfinished_tasks
+            .max(self.final_tasks.report_unfinished());
         let drain = request.deadline.saturating_sub(now);
         if request.is_detach {
             self.session.detach(now, drain);
@@ -529,7 +535,12 @@ impl Driver {
                          was deleted or restored from a backup; opening a new session"
                     );
                 }
-                SessionAction::Stopped { end, report, token } => {
+                SessionAction::Stopped {
+                    end,
+                    mut report,
+                    token,
+                } => {
+                    report.cleanups_left += self.unfinished_tasks;
                     self.report_first_session(Err(ErrorKind::SessionEnded(end)));
                     // The caller may have stopped waiting.
                     for result_sender in self.close_waiters.drain(..) {

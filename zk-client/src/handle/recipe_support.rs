@@ -30,13 +30,14 @@ impl Handle {
     }
 
     /// Starts a task for which `close`, `detach` and the exit of the process wait, within their
-    /// time limits. The client accepts requests meanwhile.
+    /// time limits. The client accepts requests meanwhile. The task runs beside the session, where
+    /// no slow check of the application delays it.
     pub fn spawn_final_task(
         &self,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> JoinHandle<()> {
         let tracker = &self.0.shared.final_tasks.tracker;
-        tracker.spawn_on(task, self.recipe_runtime())
+        tracker.spawn_on(task, self.session_runtime())
     }
 
     /// Cancelled when the client begins to wait for its [final tasks](Self::spawn_final_task).

@@ -71,7 +71,8 @@ impl Handle {
     /// and give nobody more. If `source` does not exist, the handle keeps its ACL.
     ///
     /// Servers show the hashes of `digest` entries only to a client with the permission ADMIN.
-    /// Another client knows its login if it has only one, and the identities in the ACL of its handle.
+    /// Another client knows its login if it has only one, and the identities in the ACL of its
+    /// handle.
     ///
     /// # Errors
     /// [`ErrorKind::NoAuth`] if the server hides the ACL, or the hash of an unknown reader.
