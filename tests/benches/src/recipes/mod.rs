@@ -11,7 +11,7 @@ use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 use zk_proto::Response;
 use zk_testkit::raw::{RawClient, get_data};
 use zk_tests::{ServerKind, compile_java, python_interpreter, wait_until};
@@ -25,21 +25,17 @@ const RECIPES: &str =
     "lock mutex semaphore queue-1 queue-16 queue-4-batch counter cache barrier config lead";
 
 pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults) -> Result<()> {
-    let agents = repository_root().join("tests/benches/agents");
-    let jars = format!("{}/*", crate::jars_directory());
-    let classes = compile_java(&agents.join("CuratorRecipes.java"), &jars);
-    let class_path = format!("{}:{jars}", classes.path().display());
-    let curator = ["java", "-cp", &class_path, "CuratorRecipes"].map(PathBuf::from);
-    let kazoo = [python_interpreter(), agents.join("kazoo_recipes.py")];
-    let ours = [std::env::current_exe()?, "recipe-agent".into()];
+    let script = agents_directory().join("kazoo_recipes.py");
+    let agents = [
+        AgentCommand::for_curator(),
+        AgentCommand::new("kazoo", [python_interpreter(), script]),
+        AgentCommand::for_our_recipes()?,
+    ];
     let servers = Deployment::start(options, ServerKind::Ours, 3)?;
     servers.create_znodes(options.scale_count(10_000))?;
     for recipe in RECIPES.split(' ') {
-        for (library, command_line, warm_up_ms) in [
-            ("Curator", curator.as_slice(), "6000"),
-            ("kazoo", &kazoo, "500"),
-            ("zk-recipes", &ours, "500"),
-        ] {
+        for agent in &agents {
+            let library = agent.library;
             let is_ours_only = recipe.ends_with("-batch") || (options.quick && recipe != "mutex");
             if is_ours_only && library != "zk-recipes" {
                 continue;
@@ -48,16 +44,7 @@ pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults
                 "cache" => "/filled".to_owned(),
                 _ => format!("/{recipe}-{library}"),
             };
-            let start_agent = || {
-                let (program, arguments) = command_line.split_first().context("no program")?;
-                let timeout_ms = if recipe == "lead" { "4000" } else { "30000" };
-                let mut command = Command::new(program);
-                command.args(arguments);
-                command.args([&servers.connect_string(), timeout_ms, recipe, &path]);
-                command.arg(if options.quick { "0" } else { warm_up_ms });
-                command.arg(if options.quick { "500" } else { "2000" });
-                AgentProcess::start(&mut command)
-            };
+            let start_agent = || agent.start(options, &servers.connect_string(), recipe, &path);
             results.run_measurement(library, recipe, |results| {
                 if recipe != "lead" {
                     return start_agent()?.record_values(results);
@@ -97,6 +84,63 @@ fn measure_takeover(
         successor.is_leader()
     });
     Ok(killed_at.elapsed())
+}
+
+fn agents_directory() -> PathBuf {
+    repository_root().join("tests/benches/agents")
+}
+
+/// The command that starts the agent of a library.
+struct AgentCommand {
+    library: &'static str,
+    command_line: Vec<PathBuf>,
+    warm_up_ms: &'static str,
+    _java_classes: Option<TempDir>,
+}
+
+impl AgentCommand {
+    fn new(library: &'static str, command_line: impl Into<Vec<PathBuf>>) -> Self {
+        Self {
+            library,
+            command_line: command_line.into(),
+            warm_up_ms: "500",
+            _java_classes: None,
+        }
+    }
+
+    fn for_our_recipes() -> Result<Self> {
+        let command_line = [std::env::current_exe()?, "recipe-agent".into()];
+        Ok(Self::new("zk-recipes", command_line))
+    }
+
+    fn for_curator() -> Self {
+        let jars = format!("{}/*", crate::jars_directory());
+        let classes = compile_java(&agents_directory().join("CuratorRecipes.java"), &jars);
+        let class_path = format!("{}:{jars}", classes.path().display());
+        let command_line = ["java", "-cp", &class_path, "CuratorRecipes"].map(PathBuf::from);
+        Self {
+            warm_up_ms: "6000",
+            _java_classes: Some(classes),
+            ..Self::new("Curator", command_line)
+        }
+    }
+
+    fn start(
+        &self,
+        options: &BenchOptions,
+        servers: &str,
+        recipe: &str,
+        path: &str,
+    ) -> Result<AgentProcess> {
+        let (program, arguments) = self.command_line.split_first().context("no program")?;
+        let timeout_ms = if recipe == "lead" { "4000" } else { "30000" };
+        let mut command = Command::new(program);
+        command.args(arguments);
+        command.args([servers, timeout_ms, recipe, path]);
+        command.arg(if options.quick { "0" } else { self.warm_up_ms });
+        command.arg(if options.quick { "500" } else { "2000" });
+        AgentProcess::start(&mut command)
+    }
 }
 
 /// A running agent. Dropping this kills the process.
