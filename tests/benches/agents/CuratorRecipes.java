@@ -32,6 +32,8 @@ public final class CuratorRecipes {
         void run() throws Exception;
     }
 
+    private static final int SERVICE_THREADS = 256;
+
     private static String servers;
     private static int timeout;
     private static String path;
@@ -61,18 +63,13 @@ public final class CuratorRecipes {
                 break;
             case "mutex":
                 for (CuratorFramework client : clients(50)) {
-                    InterProcessMutex mutex = new InterProcessMutex(client, path);
-                    operations.add(() -> {
-                        mutex.acquire();
-                        mutex.release();
-                    });
+                    operations.add(lockAndUnlock(client, path));
                 }
                 rate(operations);
                 break;
             case "semaphore":
                 for (CuratorFramework client : clients(50)) {
-                    InterProcessSemaphoreV2 semaphore = new InterProcessSemaphoreV2(client, path, 5);
-                    operations.add(() -> semaphore.returnLease(semaphore.acquire()));
+                    operations.add(acquireAndRelease(client, 5));
                 }
                 rate(operations);
                 break;
@@ -84,13 +81,7 @@ public final class CuratorRecipes {
                 break;
             case "counter":
                 for (CuratorFramework client : clients(10)) {
-                    DistributedAtomicLong counter =
-                        new DistributedAtomicLong(client, path, new RetryNTimes(Integer.MAX_VALUE, 0));
-                    operations.add(() -> {
-                        if (!counter.increment().succeeded()) {
-                            throw new IllegalStateException("not incremented");
-                        }
-                    });
+                    operations.add(increment(client));
                 }
                 rate(operations);
                 break;
@@ -111,8 +102,60 @@ public final class CuratorRecipes {
                 Thread.sleep(Long.MAX_VALUE);
                 break;
             default:
-                throw new IllegalArgumentException(recipe);
+                CuratorFramework shared = clients(1).get(0);
+                for (int thread = 0; thread < SERVICE_THREADS; thread++) {
+                    operations.add(serviceOperation(recipe, shared, path + "/" + thread));
+                }
+                rate(operations);
         }
+    }
+
+    private static Operation serviceOperation(String load, CuratorFramework client, String own) {
+        switch (load) {
+            case "service-read":
+                return () -> client.getData().forPath(path);
+            case "service-write":
+                return () -> client.setData().forPath(path, new byte[100]);
+            case "service-own-lock":
+                return lockAndUnlock(client, own);
+            case "service-new-lock":
+                AtomicLong key = new AtomicLong();
+                return () -> lockAndUnlock(client, own + "-" + key.getAndIncrement()).run();
+            case "service-hot-lock":
+                return lockAndUnlock(client, path);
+            case "service-semaphore":
+                return acquireAndRelease(client, 1000);
+            case "service-counter":
+                return increment(client);
+            case "service-put":
+                SimpleDistributedQueue queue = new SimpleDistributedQueue(client, path);
+                return () -> queue.offer(new byte[100]);
+            default:
+                throw new IllegalArgumentException(load);
+        }
+    }
+
+    private static Operation lockAndUnlock(CuratorFramework client, String directory) {
+        InterProcessMutex mutex = new InterProcessMutex(client, directory);
+        return () -> {
+            mutex.acquire();
+            mutex.release();
+        };
+    }
+
+    private static Operation acquireAndRelease(CuratorFramework client, int limit) {
+        InterProcessSemaphoreV2 semaphore = new InterProcessSemaphoreV2(client, path, limit);
+        return () -> semaphore.returnLease(semaphore.acquire());
+    }
+
+    private static Operation increment(CuratorFramework client) {
+        DistributedAtomicLong counter =
+            new DistributedAtomicLong(client, path, new RetryNTimes(Integer.MAX_VALUE, 0));
+        return () -> {
+            if (!counter.increment().succeeded()) {
+                throw new IllegalStateException("not incremented");
+            }
+        };
     }
 
     private static List<CuratorFramework> clients(int count) throws Exception {
@@ -188,11 +231,7 @@ public final class CuratorRecipes {
     }
 
     private static void lock() throws Exception {
-        InterProcessMutex mutex = new InterProcessMutex(clients(1).get(0), path);
-        median(() -> {
-            mutex.acquire();
-            mutex.release();
-        });
+        median(lockAndUnlock(clients(1).get(0), path));
     }
 
     private static void queue(int count) throws Exception {

@@ -9,21 +9,26 @@ use tokio::task::JoinSet;
 use zk_client::Client;
 use zk_recipes::{AtomicLong, LeaderLatch, Mutex, Queue, Semaphore};
 
-const SEMAPHORE_PERMITS: u32 = 5;
 /// The highest number of items that can wait in a queue.
 const QUEUED_ITEMS_MAX: usize = 100;
 const ITEMS_PER_BATCH: u32 = 25;
-const ITEM_BYTES: usize = 100;
+/// The size of a queue's item, and of a znode's value.
+pub(crate) const ITEM_BYTES: usize = 100;
 
 /// The operation that a client repeats.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum RecipeOperation {
+    Read,
+    Write,
     Lock,
+    LockOwnKey,
+    LockNewKey,
     Campaign,
-    AcquirePermit,
+    AcquirePermit { limit: u32 },
     Increment,
     Put,
     PutBatch,
+    PutUnbounded,
     Take,
     TakeBatch,
 }
@@ -54,11 +59,13 @@ impl ClientLoops {
     pub(crate) fn spawn(&mut self, clients: Vec<Client>, operation: RecipeOperation) {
         for zk in clients {
             let shared = Arc::clone(&self.shared);
-            self.tasks.spawn(shared.repeat_operation(zk, operation));
+            let task = self.tasks.len();
+            self.tasks
+                .spawn(shared.repeat_operation(zk, task, operation));
         }
     }
 
-    /// The number of completed operations. In a queue, each taken item is one operation.
+    /// The number of completed operations. In a queue with consumers, only taken items count.
     pub(crate) fn completed(&self) -> usize {
         self.shared.completed.load(Ordering::Relaxed)
     }
@@ -75,15 +82,40 @@ impl SharedLoopState {
     async fn repeat_operation(
         self: Arc<Self>,
         zk: Client,
+        task: usize,
         operation: RecipeOperation,
     ) -> Result<()> {
         let (path, free_slots) = (&*self.path, &self.free_queue_slots);
         match operation {
+            RecipeOperation::Read => loop {
+                zk.get(path).await?;
+                self.add_completed(1);
+            },
+            RecipeOperation::Write => loop {
+                zk.set(path, vec![0; ITEM_BYTES]).await?;
+                self.add_completed(1);
+            },
             RecipeOperation::Lock => {
                 let mutex = Mutex::new(&zk, path);
                 loop {
                     mutex.lock().await?.release().await?;
                     self.add_completed(1);
+                }
+            }
+            RecipeOperation::LockOwnKey => {
+                let mutex = Mutex::new(&zk, format!("{path}/{task}"));
+                loop {
+                    mutex.lock().await?.release().await?;
+                    self.add_completed(1);
+                }
+            }
+            RecipeOperation::LockNewKey => {
+                let mut key = 0_u64;
+                loop {
+                    let mutex = Mutex::new(&zk, format!("{path}/{task}-{key}"));
+                    mutex.lock().await?.release().await?;
+                    self.add_completed(1);
+                    key += 1;
                 }
             }
             RecipeOperation::Campaign => {
@@ -93,8 +125,8 @@ impl SharedLoopState {
                     self.add_completed(1);
                 }
             }
-            RecipeOperation::AcquirePermit => {
-                let semaphore = Semaphore::new(&zk, path, SEMAPHORE_PERMITS);
+            RecipeOperation::AcquirePermit { limit } => {
+                let semaphore = Semaphore::new(&zk, path, limit);
                 loop {
                     semaphore.acquire().await?.release().await?;
                     self.add_completed(1);
@@ -120,6 +152,13 @@ impl SharedLoopState {
                     free_slots.acquire_many(ITEMS_PER_BATCH).await?.forget();
                     let items = vec![vec![0; ITEM_BYTES]; ITEMS_PER_BATCH as usize];
                     queue.put_all(items).await?;
+                }
+            }
+            RecipeOperation::PutUnbounded => {
+                let queue = Queue::new(&zk, path);
+                loop {
+                    queue.put(vec![0; ITEM_BYTES]).await?;
+                    self.add_completed(1);
                 }
             }
             RecipeOperation::Take => {

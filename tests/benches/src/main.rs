@@ -34,7 +34,7 @@ use crate::loop_disk::{JournaledFileSystem, LoopDisk};
 use crate::results::BenchmarkResults;
 
 /// Measures servers and recipes, and writes docs/benchmarks.md and the table of README.md.
-/// This takes up to 25 minutes on an idle machine.
+/// This takes up to 30 minutes on an idle machine.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask bench")]
 struct BenchOptions {
@@ -67,6 +67,9 @@ enum BenchCommand {
     /// Measure large trees, a large directory and many waiters. The report goes to
     /// target/benchmarks, unless --record is given
     Scale(scale::ScaleOptions),
+    /// Measure only a service's load, in about two minutes, and replace its section of
+    /// docs/benchmarks.md
+    Service,
     /// Fail if three servers hold an election under stress
     Stability(stability::StabilityOptions),
     /// Fail if a batch of the log costs more than one flush on ext4 or XFS
@@ -92,6 +95,7 @@ fn main() -> Result<()> {
             hostile::print_attack_table(&options, options.scale_seconds(*seconds), *apache)
         }
         Some(BenchCommand::Scale(args)) => scale::measure_and_report(&options, args),
+        Some(BenchCommand::Service) => recipes::service::measure_and_report(&options),
         Some(BenchCommand::Stability(args)) => stability::check_leader_stays(&options, args),
         Some(BenchCommand::Flushes) => flushes::check_flushes_per_batch(&options),
         Some(BenchCommand::Instructions(options)) => instructions::count_instructions(options),
@@ -102,6 +106,8 @@ fn main() -> Result<()> {
 fn measure_and_report(options: &BenchOptions) -> Result<()> {
     let mut results = BenchmarkResults::new(options.only.clone());
     report::record_environment(options, &mut results)?;
+    let section = recipes::service::measure_section(options, &mut results)?;
+    results.texts.insert("service_section".to_owned(), section);
     recipes::measure_all(options, &mut results)?;
     servers::measure_all(options, &mut results);
     failover::measure_all(options, &mut results);

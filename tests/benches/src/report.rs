@@ -5,9 +5,10 @@
 //! | `{NAME}` | a text of the results |
 //! | `{PRODUCT KEY}` | one value |
 //! | `{servers KEY}`, `{stores KEY}`, `{libraries KEY}` | table cells: all values and ratios |
+//! | `{clients KEY}` | the same for a service's load |
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -18,6 +19,7 @@ use crate::loop_disk::describe_file_system;
 use crate::results::{BenchmarkResults, format_number, to_mib};
 use crate::{BenchOptions, chart, etcd, read_output, repository_root, scale, scratch_directory};
 
+pub(crate) const PAGE: &str = "docs/benchmarks.md";
 const PAGE_TEMPLATE: &str = include_str!("report.md.in");
 const README_TEMPLATE: &str = "\
 | | Apache ZooKeeper {apache_version} | `zk-server` |
@@ -99,19 +101,25 @@ pub(crate) fn read_jar_version(name: &str) -> Result<String> {
 }
 
 pub(crate) fn write_files(options: &BenchOptions, results: &BenchmarkResults) -> Result<()> {
-    let root = if options.quick || options.only.is_some() {
-        scratch_directory()
-    } else {
-        repository_root().to_owned()
-    };
-    fs::create_dir_all(root.join("docs"))?;
-    let page = root.join("docs/benchmarks.md");
+    let root = create_output_root(options)?;
+    let page = root.join(PAGE);
     fs::write(&page, fill_template(PAGE_TEMPLATE, results))?;
     fs::write(page.with_extension("svg"), chart::render_svg(results))?;
     println!("wrote {}", page.display());
     let table = fill_template(README_TEMPLATE, results);
     let readme = replace_section(&repository_root().join("README.md"), "benchmarks", &table)?;
     Ok(fs::write(root.join("README.md"), readme)?)
+}
+
+/// The directory that receives `docs`. A partial or quick run leaves the repository's files alone.
+pub(crate) fn create_output_root(options: &BenchOptions) -> Result<PathBuf> {
+    let root = if options.quick || options.only.is_some() {
+        scratch_directory()
+    } else {
+        repository_root().to_owned()
+    };
+    fs::create_dir_all(root.join("docs"))?;
+    Ok(root)
 }
 
 /// The text of `file`, with `lines` between `<!-- NAME -->` and `<!-- /NAME -->`.
@@ -134,7 +142,7 @@ pub(crate) fn replace_placeholders(template: &str, fill: impl Fn(&str) -> String
     parts.collect()
 }
 
-fn fill_template(template: &str, results: &BenchmarkResults) -> String {
+pub(crate) fn fill_template(template: &str, results: &BenchmarkResults) -> String {
     replace_placeholders(template, |placeholder| {
         fill_placeholder(placeholder, results)
     })
@@ -149,6 +157,7 @@ fn fill_placeholder(placeholder: &str, results: &BenchmarkResults) -> String {
         "servers" => (&["Apache"], "zk-server"),
         "stores" => (&["Apache", "etcd"], "zk-server"),
         "libraries" => (&["Curator", "kazoo"], "zk-recipes"),
+        "clients" => (&["Curator", "zookeeper-client"], "zk-recipes"),
         _ => (&[], product),
     };
     let ours = results.value(product, key);

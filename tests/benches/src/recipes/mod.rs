@@ -4,6 +4,7 @@
 //! [`rust_agent`] describes.
 
 mod rust_agent;
+pub(crate) mod service;
 
 use std::fs;
 use std::path::PathBuf;

@@ -24,6 +24,17 @@
 //!   a disconnect timeout of 1 s, because the other libraries have no such setting.
 //!
 //! Each client has its own session, as if it ran in its own process.
+//!
+//! In the loads of a service, 256 tasks share one session. `agents/zookeeper-client` measures the
+//! first five of them, and `kazoo_recipes.py` none.
+//!
+//! - `service-read`, `service-write`: the tasks read or write one existing znode of 100 bytes.
+//! - `service-own-lock`: each task locks and unlocks its own mutex.
+//! - `service-new-lock`: each lock has a path that no earlier lock had.
+//! - `service-hot-lock`: all tasks lock and unlock the same mutex.
+//! - `service-semaphore`: the tasks acquire one of 1,000 permits and release it.
+//! - `service-counter`: the tasks increment a counter, whose znode is missing at the start.
+//! - `service-put`: the tasks put items of 100 bytes into a queue without consumers.
 
 use std::future::pending;
 use std::time::{Duration, Instant};
@@ -35,10 +46,13 @@ use zk_recipes::{Config, DoubleBarrier, LeaderLatch, Mutex, TreeCache};
 
 use crate::client_loops::ClientLoops;
 use crate::client_loops::RecipeOperation::{
-    self, AcquirePermit, Increment, Lock, Put, PutBatch, Take, TakeBatch,
+    self, AcquirePermit, Increment, Lock, LockNewKey, LockOwnKey, Put, PutBatch, PutUnbounded,
+    Read, Take, TakeBatch, Write,
 };
 use crate::deployment::resident_mib;
 use crate::results::{percentile, to_millis};
+
+const SERVICE_TASKS: usize = 256;
 
 /// The arguments of the agent.
 #[derive(Debug, clap::Args)]
@@ -60,7 +74,7 @@ impl RustAgent {
         match self.recipe.as_str() {
             "lock" => self.measure_lock().await,
             "mutex" => self.measure_rate(50, &[Lock]).await,
-            "semaphore" => self.measure_rate(50, &[AcquirePermit]).await,
+            "semaphore" => self.measure_rate(50, &[AcquirePermit { limit: 5 }]).await,
             "queue-1" => self.measure_rate(1, &[Put, Take]).await,
             "queue-16" => self.measure_rate(16, &[Put, Take]).await,
             "queue-4-batch" => self.measure_rate(4, &[PutBatch, TakeBatch]).await,
@@ -69,6 +83,14 @@ impl RustAgent {
             "barrier" => self.measure_barrier().await,
             "config" => self.measure_config().await,
             "lead" => self.lead_forever().await,
+            "service-read" => self.measure_service(Read).await,
+            "service-write" => self.measure_service(Write).await,
+            "service-own-lock" => self.measure_service(LockOwnKey).await,
+            "service-new-lock" => self.measure_service(LockNewKey).await,
+            "service-hot-lock" => self.measure_service(Lock).await,
+            "service-semaphore" => self.measure_service(AcquirePermit { limit: 1000 }).await,
+            "service-counter" => self.measure_service(Increment).await,
+            "service-put" => self.measure_service(PutUnbounded).await,
             recipe => bail!("unknown recipe {recipe}"),
         }
     }
@@ -92,6 +114,16 @@ impl RustAgent {
         for &operation in operations {
             loops.spawn(self.connect_clients(clients).await?, operation);
         }
+        self.print_rate(loops).await
+    }
+
+    async fn measure_service(&self, operation: RecipeOperation) -> anyhow::Result<()> {
+        let mut loops = ClientLoops::new(&self.path);
+        loops.spawn(vec![self.connect_client().await?; SERVICE_TASKS], operation);
+        self.print_rate(loops).await
+    }
+
+    async fn print_rate(&self, mut loops: ClientLoops) -> anyhow::Result<()> {
         tokio::time::sleep(self.warm_up).await;
         let (before, started) = (loops.completed(), Instant::now());
         tokio::time::sleep(self.duration).await;

@@ -29,7 +29,7 @@ pub(super) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults
     for (name, operation) in [
         ("mutex", RecipeOperation::Lock),
         ("election", RecipeOperation::Campaign),
-        ("semaphore", RecipeOperation::AcquirePermit),
+        ("semaphore", RecipeOperation::AcquirePermit { limit: 5 }),
     ] {
         let path = format!("/{name}");
         for waiters in [50, 500] {
