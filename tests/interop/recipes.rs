@@ -61,6 +61,47 @@ async fn three_libraries_work_together() {
     run_rounds("all", &[java, RecipeLibrary::Python, RecipeLibrary::Rust]).await;
 }
 
+/// Our clients pass the other library's client in the queue, but leave its permit to it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_contended_semaphore_keeps_its_limit_together_with_other_libraries() {
+    const LIMIT: u32 = 12;
+    for (library, name, layout) in [
+        (RecipeLibrary::java(), "curator", Layout::Curator),
+        (RecipeLibrary::Python, "kazoo", Layout::Kazoo),
+    ] {
+        let server = start_server().await;
+        let zk = server.client().await.unwrap();
+        let mut process = library
+            .start_agent(&server, LONG_SESSION_MS, name, "id")
+            .await;
+        let options = LockOptions::default()
+            .layout(layout)
+            .parents(zk_client::Parents::Persistent);
+        let semaphore = Semaphore::with_options(&zk, "/limit", LIMIT, options);
+        let local_permits = tokio::sync::Semaphore::new(LIMIT as usize);
+        let hold = async || {
+            let _permit = local_permits.try_acquire().expect("the limit holds");
+            sleep(5 * POLL_INTERVAL).await;
+        };
+        let contend = async |_| loop {
+            let permit = semaphore.acquire().await.unwrap();
+            hold().await;
+            permit.release().await.unwrap();
+        };
+        let contend_in_library = async {
+            for _ in 0..50 {
+                process.call("take", "semaphore-of-12", "limit").await;
+                hold().await;
+                process.call("give", "semaphore-of-12", "limit").await;
+            }
+        };
+        tokio::select! {
+            _ = futures::future::join_all((0..=LIMIT).map(contend)) => {}
+            () = contend_in_library => {}
+        }
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum HolderFault {
     None,
@@ -621,7 +662,7 @@ impl AgentRequest {
 /// Starts a server that keeps empty containers. kazoo fails if the directory of a lock disappears.
 async fn start_server() -> TestServer {
     let server = TestServer::start_with(|config| {
-        config.core.reaper.check_interval *= 60;
+        config.core.reaper.check_interval = Some(60 * TestServer::TICK);
         config.core.extended_types = true;
     });
     server.await.unwrap()

@@ -109,7 +109,9 @@ public final class CuratorAgent {
             case "write":
                 return held(new InterProcessReadWriteLock(client, path).writeLock());
             case "semaphore":
-                InterProcessSemaphoreV2 semaphore = new InterProcessSemaphoreV2(client, path, 1);
+            case "semaphore-of-12":
+                int limit = recipe.equals("semaphore") ? 1 : 12;
+                InterProcessSemaphoreV2 semaphore = new InterProcessSemaphoreV2(client, path, limit);
                 Lease lease = semaphore.acquire();
                 return () -> semaphore.returnLease(lease);
             case "latch":

@@ -3,6 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
+use core::num::NonZeroU32;
 use core::time::Duration;
 
 use crate::SessionPasswords;
@@ -141,12 +142,14 @@ pub enum LocalSessions {
 }
 
 /// How containers and znodes with a time to live are deleted (`ContainerManager`).
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct ReaperConfig {
     /// Time between two searches for znodes to delete (`znode.container.checkIntervalMs`).
-    pub check_interval: Duration,
-    /// Deletions per minute, evenly spread (`znode.container.maxPerMinute`). Zero counts as 1.
-    pub per_minute_max: u32,
+    /// `None` for a minute, or less if clients create many such znodes.
+    pub check_interval: Option<Duration>,
+    /// Deletions per minute, evenly spread (`znode.container.maxPerMinute`). `None` for as many as
+    /// a search needs to end before the next one.
+    pub per_minute_max: Option<NonZeroU32>,
     /// Time after its last change at which the server deletes a container that never had a child.
     /// `None` for never (`znode.container.maxNeverUsedIntervalMs`).
     pub never_used_max: Option<Duration>,
@@ -259,16 +262,6 @@ impl Default for Limits {
             unflushed_bytes_max: 64 << 20,
             request_bytes_max: Self::JUTE_MAX_BUFFER_BYTES,
             txn_bytes_max: 2 * Self::JUTE_MAX_BUFFER_BYTES,
-        }
-    }
-}
-
-impl Default for ReaperConfig {
-    fn default() -> Self {
-        Self {
-            check_interval: Duration::from_secs(60),
-            per_minute_max: 10_000,
-            never_used_max: None,
         }
     }
 }

@@ -165,7 +165,7 @@ impl TxnSequencer {
             tracker,
             disconnect_tracker: SessionTracker::new(interval, now.monotonic),
             prep: PrepProcessor::new(&replica.config, &replica.tree, after),
-            reaper: ContainerReaper::new(&replica.config, now.monotonic),
+            reaper: ContainerReaper::new(&replica.config, &replica.tree, now.monotonic),
             remote_sessions: (replica.config.local_sessions != LocalSessions::Off)
                 .then(|| RemoteLocalSessions::new(replica.config.server_id)),
             unapplied: VecDeque::new(),
@@ -565,13 +565,17 @@ impl TxnSequencer {
         }
         self.reaper
             .scan_for_candidates(&replica.tree, now.monotonic, now.wall_ms);
-        while let Some(path) = self.reaper.next_candidate(now.monotonic) {
+        while let Some(path) = self
+            .reaper
+            .next_candidate(now.monotonic, self.unapplied.len())
+        {
             let is_due = |stat: &_| self.reaper.is_expired(stat, now.wall_ms);
             let prepared =
                 self.prep
                     .prepare_delete_container(&replica.tree, path, now.wall_ms, is_due);
             if let Some(prepared) = prepared {
                 replica.counters.nodes_reaped += 1;
+                self.reaper.outstanding_deletions += 1;
                 self.enqueue_txn(prepared);
             }
         }
@@ -644,6 +648,7 @@ impl TxnSequencer {
             if let Some(completed) = replica.apply(pending) {
                 self.on_applied(&completed, now);
             }
+            self.reaper.on_tree_changed(&replica.tree, now.monotonic);
             if replica.pause_if_over_budget() || self.has_long_txn() {
                 return;
             }
@@ -674,6 +679,11 @@ impl TxnSequencer {
                 self.tracker.touch(header.session, granted, now.monotonic);
             }
             Txn::CloseSession { .. } => self.tracker.remove(header.session),
+            // Only the reaper deletes without a session.
+            Txn::Delete { .. } if header.session == SessionId(0) => {
+                let deletions = &mut self.reaper.outstanding_deletions;
+                *deletions = deletions.saturating_sub(1);
+            }
             _ => {}
         }
     }

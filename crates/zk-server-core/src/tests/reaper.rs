@@ -1,8 +1,9 @@
 //! Containers and znodes with a time to live are deleted in time, and no others.
 
+use core::num::NonZeroU32;
 use core::time::Duration;
 
-use zk_proto::{CreateMode, OpCode, Request, SessionId, Txn, Xid};
+use zk_proto::{CreateMode, MultiOp, OpCode, Request, SessionId, Txn, Xid};
 
 use super::standalone::{StandaloneClient, StandaloneHarness, connect_request};
 use super::{
@@ -15,8 +16,8 @@ fn reaper_harness(never_used_max: Option<Duration>) -> (StandaloneHarness, Stand
         extended_types: true,
         session_timeout_max: Duration::from_secs(1 << 20),
         reaper: ReaperConfig {
-            check_interval: Duration::from_secs(60),
-            per_minute_max: 600,
+            check_interval: None,
+            per_minute_max: NonZeroU32::new(600),
             never_used_max,
         },
         ..CoreConfig::default()
@@ -118,7 +119,7 @@ fn a_check_continues_where_its_last_chunk_ended() {
     let mut harness = StandaloneHarness::with_config(CoreConfig {
         extended_types: true,
         reaper: ReaperConfig {
-            per_minute_max: u32::MAX,
+            per_minute_max: Some(NonZeroU32::MAX),
             ..ReaperConfig::default()
         },
         ..CoreConfig::default()
@@ -167,4 +168,77 @@ fn deletions_are_spread_over_time() {
     assert_eq!(harness.log.len() - before, 3);
     harness.advance_time(60_000);
     assert_eq!(harness.log.len() - before, 10);
+}
+
+/// Containers that never had a child expire at once, so one operation makes a candidate.
+fn harness_with_defaults(
+    check_interval: Option<Duration>,
+) -> (StandaloneHarness, StandaloneClient) {
+    let mut harness = StandaloneHarness::with_config(CoreConfig {
+        session_timeout_max: Duration::from_secs(1 << 20),
+        reaper: ReaperConfig {
+            check_interval,
+            per_minute_max: None,
+            never_used_max: Some(Duration::from_millis(1)),
+        },
+        ..CoreConfig::default()
+    });
+    let client = harness.connect_from("127.0.0.1", connect_request(1 << 29));
+    (harness, client)
+}
+
+/// Creates 100 containers in each step of 10 ms. Returns the most that have existed at a time.
+fn create_containers(
+    harness: &mut StandaloneHarness,
+    client: &StandaloneClient,
+    steps: u32,
+) -> usize {
+    let mut count_max = 0;
+    for step in 0..steps {
+        let create = |number| {
+            let path = alloc::format!("/{step}-{number}");
+            MultiOp::Create(create_with_op_code(
+                OpCode::CREATE_CONTAINER,
+                &path,
+                CreateMode::Container,
+            ))
+        };
+        harness.call_ok(client, Request::Multi((0..100).map(create).collect()));
+        harness.advance_time(10);
+        count_max = count_max.max(harness.server.tree().reapable_count());
+    }
+    count_max
+}
+
+#[test]
+fn by_default_the_deletions_keep_up_with_a_sudden_load() {
+    let (mut harness, client) = harness_with_defaults(None);
+    harness.advance_time(50_000);
+    assert!(create_containers(&mut harness, &client, 350) < 21_000);
+}
+
+#[test]
+fn by_default_a_quiet_server_has_the_timing_of_apaches_server() {
+    let (mut harness, client) = harness_with_defaults(None);
+    create_containers(&mut harness, &client, 1);
+    for (ms, deletions) in [(59_989, 0), (1, 1), (60, 11)] {
+        harness.advance_time(ms);
+        assert_eq!(harness.server.counters().nodes_reaped, deletions);
+    }
+}
+
+#[test]
+fn a_check_keeps_a_configured_interval_and_waits_for_a_slow_disk() {
+    let (mut harness, client) = harness_with_defaults(Some(Duration::from_secs(2)));
+    create_containers(&mut harness, &client, 110);
+    assert_eq!(harness.server.counters().nodes_reaped, 0);
+    for _ in 0..130 {
+        harness.advance_time(10);
+    }
+    assert_eq!(harness.server.counters().nodes_reaped, 1_000);
+    for _ in 0..150 {
+        harness.flush();
+        harness.advance_time(10);
+    }
+    assert_eq!(harness.server.tree().reapable_count(), 0);
 }

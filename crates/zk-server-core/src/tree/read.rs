@@ -174,6 +174,11 @@ impl Tree {
         })
     }
 
+    /// The number of containers and znodes with a time to live.
+    pub(crate) fn reapable_count(&self) -> usize {
+        self.containers.len() + self.ttl_nodes.len()
+    }
+
     /// The containers, in a stable order.
     pub fn containers(&self) -> impl Iterator<Item = NodeRef<'_>> {
         self.containers.iter().map(|&id| self.node(id))

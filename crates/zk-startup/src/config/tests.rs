@@ -170,8 +170,8 @@ fn defaults_match_the_code_of_apache_and_not_its_sample_file() {
     assert!(config.storage.is_purge_enabled && config.storage.purge_interval.is_none());
     assert_eq!(config.storage.retained_snapshots.get(), 3);
     assert!(!config.core.extended_types && !config.core.enforce_quota);
-    assert_eq!(config.core.reaper.check_interval, Duration::from_secs(60));
-    assert_eq!(config.core.reaper.per_minute_max, 10_000);
+    assert_eq!(config.core.reaper.check_interval, None);
+    assert_eq!(config.core.reaper.per_minute_max, None);
     assert_eq!(config.core.reaper.never_used_max, None);
     assert!(config.core.auth.digest_enabled && !config.core.skip_acl);
     assert_eq!(config.core.auth.digest_algorithm, DigestAlgorithm::Sha1);

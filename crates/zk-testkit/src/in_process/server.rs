@@ -190,8 +190,8 @@ pub(crate) fn test_config(dir: &Path) -> Config {
 
 pub(crate) fn remove_containers_at_once(config: &mut Config) {
     let reaper = &mut config.core.reaper;
-    reaper.check_interval = TestServer::TICK;
-    reaper.per_minute_max = u32::MAX;
+    reaper.check_interval = Some(TestServer::TICK);
+    reaper.per_minute_max = Some(std::num::NonZeroU32::MAX);
     reaper.never_used_max = Some(Duration::from_secs(1));
 }
 

@@ -1,8 +1,8 @@
 //! Keys of the data tree, and of the deletion of nodes.
 
-use crate::config::field::ConfigField::{Count, Millis, OptionalMillis, Switch};
+use crate::config::field::ConfigField::{OptionalCount, OptionalMillis, Switch};
+use crate::config::format::NON_NEGATIVE;
 use crate::config::format::ValueFormat::Bool;
-use crate::config::format::{NON_NEGATIVE, POSITIVE};
 use crate::config::key::KeySource::{Flag, Property};
 use crate::config::key::{ConfigKey, key};
 
@@ -19,13 +19,15 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Whether the server refuses writes above a hard quota with QUOTAEXCEEDED. With `false`, \
          and for soft quotas, it logs a warning.",
     ),
-    key("znode.container.checkIntervalMs", Flag, POSITIVE).field(
-        |c| Millis(&mut c.core.reaper.check_interval),
-        "How often the server looks for container and TTL znodes to delete, in milliseconds.",
+    key("znode.container.checkIntervalMs", Flag, NON_NEGATIVE).field(
+        |c| OptionalMillis(&mut c.core.reaper.check_interval),
+        "How often the server looks for container and TTL znodes to delete, in milliseconds. \
+         0 means each minute, as in Apache ZooKeeper, and also after about 10,000 new ones.",
     ),
-    key("znode.container.maxPerMinute", Flag, POSITIVE).field(
-        |c| Count(&mut c.core.reaper.per_minute_max),
-        "Most container and TTL znodes that the server deletes in one minute. The others wait.",
+    key("znode.container.maxPerMinute", Flag, NON_NEGATIVE).field(
+        |c| OptionalCount(&mut c.core.reaper.per_minute_max),
+        "Most container and TTL znodes that the server deletes in one minute. The others wait. \
+         0 means as many as a check needs to end before the next one. Apache ZooKeeper has 10000.",
     ),
     key("znode.container.maxNeverUsedIntervalMs", Flag, NON_NEGATIVE).field(
         |c| OptionalMillis(&mut c.core.reaper.never_used_max),
