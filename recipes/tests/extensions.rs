@@ -15,7 +15,7 @@ use zk_testkit::{FaultProxy, Frame, FrameContent, TestServer};
 use crate::common::clock::{freeze_clock, start_server_on_real_clock};
 use crate::common::{ProxiedClient, client_builder, connect_to, or_timeout, use_test_runtime};
 
-async fn connect(server: &TestServer, has_extensions: bool) -> (Client, FaultProxy) {
+pub(crate) async fn connect(server: &TestServer, has_extensions: bool) -> (Client, FaultProxy) {
     let proxy = server.proxy().await.unwrap();
     let builder = client_builder()
         .servers(proxy.connect_string())
@@ -27,7 +27,7 @@ async fn connect(server: &TestServer, has_extensions: bool) -> (Client, FaultPro
 }
 
 /// The requests of the application so far.
-fn requests(proxy: &FaultProxy) -> Vec<OpCode> {
+pub(crate) fn requests(proxy: &FaultProxy) -> Vec<OpCode> {
     let ops = proxy
         .frames()
         .into_iter()

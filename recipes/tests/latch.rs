@@ -224,7 +224,7 @@ async fn a_view_costs_one_list_and_one_read_and_creates_nothing() {
     assert_eq!((&*path, token), (leader.path(), leader.token()));
     assert!(is_holder && id == "a");
     let frames = watcher.proxy.frames().split_off(before);
-    for op in [OpCode::GET_CHILDREN2, OpCode::GET_DATA] {
+    for op in [OpCode::PAGE, OpCode::GET_DATA] {
         assert_eq!(
             frames.iter().filter(|frame| frame.is_request(op)).count(),
             1
@@ -243,16 +243,21 @@ async fn a_view_sends_requests_only_after_a_change() {
         assert!(seen.next().now_or_never().is_none());
         or_timeout(watcher.zk.sync("/")).await.unwrap();
         assert!(seen.next().now_or_never().is_none());
-        let looks = [OpCode::GET_CHILDREN2, OpCode::EXISTS, OpCode::GET_DATA];
+        let looks = [
+            OpCode::PAGE,
+            OpCode::GET_CHILDREN2,
+            OpCode::EXISTS,
+            OpCode::GET_DATA,
+        ];
         looks.map(|op| watcher.count_requests(op))
     };
     assert_eq!(or_timeout(seen.next()).await.unwrap().unwrap(), None);
-    assert_eq!(quiet(&mut seen).await, [1, 1, 0]);
+    assert_eq!(quiet(&mut seen).await, [1, 0, 1, 0]);
     candidate.zk.create(LOCK_DIR, "").await.unwrap();
     // The directory exists and is empty. There is still no leader, and the view watches the
     // directory.
     watcher.wait_for_replies().await;
-    let watched = watcher.proxy.wait_for_request(OpCode::GET_CHILDREN2);
+    let watched = watcher.proxy.wait_for_request(OpCode::PAGE);
     assert!(seen.next().now_or_never().is_none());
     or_timeout(watched).await;
     let leader = or_timeout(latch(&candidate, "a").campaign()).await.unwrap();

@@ -432,7 +432,7 @@ async fn a_client_counts_the_permits_while_it_checks_its_turn() {
         client.wait_for_replies().await;
         let replies = client.proxy.pause_frames(zk_testkit::Direction::ToClient);
         let counts = client.proxy.wait_for_frame(|frame| {
-            frame.is_request(OpCode::GET_CHILDREN2) && format!("{frame:?}").contains("leases")
+            frame.is_request(OpCode::EXISTS) && format!("{frame:?}").contains("leases")
         });
         tokio::select! {
             _ = &mut acquire => panic!("a permit without a reply"),

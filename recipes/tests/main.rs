@@ -12,6 +12,7 @@ mod extensions;
 mod group;
 mod guards;
 mod latch;
+mod load;
 mod locks;
 mod missing_operations;
 mod mutex;

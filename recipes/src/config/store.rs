@@ -201,6 +201,7 @@ impl<T, C> ConfigStore<T, C> {
         let data = self.codec.encode(value)?;
         check_not_empty(&data)?;
         let data = StagedValue { share, data }.encode()?;
+        let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
             let is_written = self.try_stage(&data).await?;
             if is_written {
@@ -215,6 +216,7 @@ impl<T, C> ConfigStore<T, C> {
     /// # Errors
     /// [`ErrorKind::NoNode`] if no value is staged. Otherwise as [`publish`](Self::publish).
     pub async fn promote(&self) -> Result<()> {
+        let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
             self.sync().await?;
             // Read the value first: its version must not belong to a later rollout.
@@ -237,6 +239,7 @@ impl<T, C> ConfigStore<T, C> {
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
     pub async fn withdraw(&self) -> Result<()> {
+        let _turn = self.zk.wait_for_write_turn(&self.path).await;
         while self.is_staged().await? {
             let txn = self.prepare_withdrawal().await?;
             let is_withdrawn = try_commit(txn).await?;
@@ -249,6 +252,7 @@ impl<T, C> ConfigStore<T, C> {
 
     async fn publish_data(&self, data: &[u8]) -> Result<()> {
         check_not_empty(data)?;
+        let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
             let mut txn = self.zk.txn();
             if self.is_staged().await? {

@@ -24,11 +24,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use futures::FutureExt;
-use futures::future::{Either, Ready, ready};
 use tracing::{Instrument, Span, debug_span, warn};
 use zk_client::ops::{Create, CreateOwned, PageNames, Pending};
-use zk_client::{ErrorKind, Handle, Lease, Node, OwnedNode, Txn};
+use zk_client::{ErrorKind, Handle, Lease, Node, OwnedNode, Txn, Zxid};
 
 use crate::core::arguments::check_path;
 use crate::core::attempts::{
@@ -219,7 +217,7 @@ impl LockQueue {
             let may_prefetch = session.requests_in_flight() < PREFETCH_IN_FLIGHT_MAX;
             let children = may_prefetch.then(|| self.list_predecessors(&session, name));
             let mut waiter = LockWaiter::new(self, created.await?);
-            waiter.prefetched_children = children.map(FutureExt::left_future);
+            waiter.prefetched_children = children;
             Ok(waiter)
         })
         .await
@@ -345,8 +343,10 @@ pub(crate) struct LockWaiter<'a> {
     /// Keeps the session's validity renewed, so that the client may hold the lock as soon as it is
     /// first.
     lease: Lease,
-    /// The reply to a list that was sent ahead, such as the one directly behind the create.
-    prefetched_children: Option<Either<Pending<PageNames>, Ready<zk_client::Result<PageNames>>>>,
+    /// The reply to the list that was sent directly behind the create.
+    prefetched_children: Option<Pending<PageNames>>,
+    /// The page of the last read of the position, with the zxid of its reply.
+    last_page: Option<(PageNames, Zxid)>,
     has_checked_order: bool,
 }
 
@@ -366,58 +366,40 @@ impl<'a> LockWaiter<'a> {
             lease: node.session().lease(),
             node,
             prefetched_children: None,
+            last_page: None,
             has_checked_order: false,
         }
     }
 
     /// Waits until this contender is first. Returns `None` if it loses its position, because
     /// another client deleted the znode or the session has ended.
-    pub(crate) async fn acquire(self) -> Result<Option<HeldNodes>> {
-        let acquired = self.acquire_and_count_children(None).await?;
-        Ok(acquired.map(|(held_nodes, _count)| held_nodes))
-    }
-
-    /// Like [`acquire`](Self::acquire). If the contender had to wait, this can also return the
-    /// number of children that the directory `counted` had when the contender was already first.
-    /// That takes no further round trip.
-    pub(crate) async fn acquire_and_count_children(
-        mut self,
-        counted: Option<&str>,
-    ) -> Result<Option<(HeldNodes, Option<usize>)>> {
-        let mut count = None;
+    pub(crate) async fn acquire(mut self) -> Result<Option<HeldNodes>> {
         loop {
             match self.read_confirmed_position().await? {
-                WaiterPosition::First => return Ok(Some((self.into_held_nodes(), count))),
+                WaiterPosition::First => return Ok(Some(self.into_held_nodes())),
                 WaiterPosition::NodeDeleted => return Ok(None),
-                WaiterPosition::Behind(path) => {
-                    let session = self.node.session();
-                    let waited = wait_for_removal(session, &path).await;
-                    if session.end().is_none() {
-                        waited?;
-                    }
-                }
-            }
-            if let Some(counted) = counted {
-                count = self.prefetch_and_count_children(counted).await;
+                WaiterPosition::Behind(path) => self.wait_for_predecessor(&path).await?,
             }
         }
     }
 
-    /// Lists the contenders and the children of `counted` in one round trip. Keeps the contenders
-    /// for the next check of the position. Returns the number of children, or `None` if this number
-    /// may be older than the list of contenders.
-    async fn prefetch_and_count_children(&mut self, counted: &str) -> Option<usize> {
+    /// Waits until the position may have changed. The end of the session is such a change.
+    pub(crate) async fn wait_for_predecessor(&mut self, path: &str) -> Result<()> {
+        // A page of Apache's server has all contenders, so a waiter does not keep it.
+        self.last_page = None;
         let session = self.node.session();
-        let contenders = self.list_predecessors(session).with_zxid();
-        let children = session.children(counted).with_zxid();
-        let (contenders, listed_zxid) = contenders.await.ok()?;
-        let (children, counted_zxid) = children.await.ok()?;
-        // If the names do not determine the position, the client sends further reads later. The
-        // count would be older than these reads, so it is not used.
-        let is_certain =
-            contenders.is_complete && ContenderQueue::new(&contenders.names).is_certain();
-        self.prefetched_children = Some(ready(Ok(contenders)).right_future());
-        (is_certain && listed_zxid <= counted_zxid).then_some(children.names.len())
+        match wait_for_removal(session, path).await {
+            Err(_) if session.end().is_some() => Ok(()),
+            waited => waited,
+        }
+    }
+
+    pub(crate) const fn last_page(&self) -> Option<&(PageNames, Zxid)> {
+        self.last_page.as_ref()
+    }
+
+    pub(crate) const fn node(&self) -> &OwnedNode {
+        &self.node
     }
 
     pub(crate) fn into_node(self) -> OwnedNode {
@@ -455,15 +437,16 @@ impl<'a> LockWaiter<'a> {
     /// Lists the contenders, and finds this one among them.
     async fn try_read_position(&mut self) -> Result<WaiterPosition> {
         let zk = self.node.session().until_answered();
-        let page = match self.take_prefetched_children().await {
+        let mut page = match self.take_prefetched_children().await {
             Some(page) => Some(page),
-            None => self.list_predecessors(&zk).optional().await?,
+            None => self.list_predecessors(&zk).with_zxid().optional().await?,
         };
-        let position = match page {
-            Some(page) => self.find_position_in_page(page).await?,
+        let position = match &mut page {
+            Some((page, _)) => self.find_position_in_page(page).await?,
             // The directory is gone.
             None => WaiterPosition::NodeDeleted,
         };
+        self.last_page = page;
 
         if !self.is_owned_by_live_session() {
             // The session has ended, so a list that it requested proves nothing.
@@ -485,7 +468,7 @@ impl<'a> LockWaiter<'a> {
 
     /// Finds this contender in a page. If the page is incomplete and shows no reason to wait, this
     /// lists all children.
-    async fn find_position_in_page(&mut self, mut page: PageNames) -> Result<WaiterPosition> {
+    async fn find_position_in_page(&mut self, page: &mut PageNames) -> Result<WaiterPosition> {
         page.names.retain(|name| !is_reserved_name(name));
         let position = self.find_position(&page.names).await?;
         if page.is_complete || matches!(position, WaiterPosition::Behind(_)) {
@@ -508,14 +491,14 @@ impl<'a> LockWaiter<'a> {
 
     /// Returns the list that was sent ahead. Returns `None` if the list does not contain
     /// this client's znode: the list can precede the create, or show only later contenders.
-    async fn take_prefetched_children(&mut self) -> Option<PageNames> {
+    async fn take_prefetched_children(&mut self) -> Option<(PageNames, Zxid)> {
         let reply = self.prefetched_children.take()?;
         // After an error, the caller lists the children again and reports the error of that
         // request.
-        let page = reply.await.ok()?;
+        let (page, zxid) = reply.with_zxid().await.ok()?;
         let own_name = self.node.created().name();
         let has_own_name = page.names.iter().any(|name| name == own_name);
-        has_own_name.then_some(page)
+        has_own_name.then_some((page, zxid))
     }
 
     /// Whether the znode belongs to the current session and this session has not ended.

@@ -139,6 +139,7 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
         let path = self.instance_path(&instance.name, &instance.id)?;
         let json = encode_instance(instance, ServiceType::Static)?;
         let zk = self.zk.retrying();
+        let _turn = zk.wait_for_write_turn(&path).await;
         loop {
             let txn = zk.txn();
             let writes = match zk.exists(&path).await? {
@@ -182,6 +183,7 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
     ) -> Result<bool> {
         let path = self.instance_path(service, id)?;
         let zk = self.zk.retrying();
+        let _turn = zk.wait_for_write_turn(&path).await;
         loop {
             zk.sync(&*path).await?;
             let Some(node) = zk.get(&*path).optional().await? else {

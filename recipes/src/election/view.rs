@@ -1,8 +1,8 @@
 //! Shows the leader to clients that are not candidates.
 //!
-//! The view lists the candidates, and reads and watches only the first one. A new candidate always
-//! joins at the end, so the leader changes only when that znode changes. Without candidates, the
-//! view watches the directory instead.
+//! The view lists the oldest candidates, and reads and watches only the first one. A new candidate
+//! always joins at the end, so the leader changes only when that znode changes. Without candidates,
+//! the view watches the directory instead.
 
 use futures::stream;
 use zk_client::{Handle, OneShot};
@@ -12,7 +12,7 @@ use crate::core::lock_queue::{Participant, sort_contenders};
 use crate::core::stale_reads::is_stale_method;
 use crate::core::stream::named_stream;
 use crate::error::Result;
-use crate::layout::child_path;
+use crate::layout::{ContenderQueue, child_path};
 
 /// Shows which client leads or holds a lock. The view creates no znode.
 ///
@@ -58,7 +58,7 @@ impl LeaderView {
     }
 
     /// Returns the current leader, or `None`. The connected server answers from its own state,
-    /// which may be slightly old. This takes two requests.
+    /// which may be slightly old. This takes two requests, or three with many candidates.
     ///
     /// # Errors
     /// The errors of [`zk_client::Handle::children`] and [`zk_client::Handle::get`]. If the
@@ -93,14 +93,14 @@ impl LeaderView {
         let directory = &self.directory;
         // The loop repeats if the directory changes between the requests.
         loop {
-            let Some(list) = zk.children(directory).optional().await? else {
+            let Some(names) = self.list_first_candidates().await? else {
                 match zk.exists(directory).watched().await? {
                     (None, watch) => return Ok((None, watch)),
                     _ => continue,
                 }
             };
 
-            let candidates = sort_contenders(zk, directory, &list.names).await?;
+            let candidates = sort_contenders(zk, directory, &names).await?;
             if let Some(first) = candidates.first() {
                 let path = child_path(directory, first);
                 if let Some((node, watch)) = zk.get(&path).watched().optional().await? {
@@ -114,7 +114,27 @@ impl LeaderView {
             }
         }
     }
+
+    /// Returns names that include the first candidate, or `None` if the directory is missing.
+    async fn list_first_candidates(&self) -> Result<Option<Vec<String>>> {
+        let pages = || self.zk.child_pages(&*self.directory);
+        let oldest = pages().count_max(OLDEST_CHILDREN_MAX).first_page_names();
+        let mut page = oldest.optional().await?;
+        // A writer that has become a reader has a new znode with an old number.
+        if let Some(oldest) = page.as_ref().filter(|page| !page.is_complete)
+            && let Some(first) = ContenderQueue::new(&oldest.names).first()
+        {
+            page = pages().up_to(first).first_page_names().optional().await?;
+        }
+        if page.as_ref().is_none_or(|page| page.is_complete) {
+            return Ok(page.map(|page| page.names));
+        }
+        let children = self.zk.children(&self.directory).optional().await?;
+        Ok(children.map(|children| children.names))
+    }
 }
+
+const OLDEST_CHILDREN_MAX: u32 = 8;
 
 /// The state of [`Leaders`].
 struct LeaderWatch {

@@ -2,21 +2,27 @@
 //!
 //! Each taken permit is an ephemeral znode, which Curator calls a lease. Counting the leases and
 //! adding one are two requests, so two clients could both take the last permit. A client therefore
-//! first gets a lock, the queue lock. Its holder waits until enough permits are free, and exchanges
-//! the lock for leases in one transaction. The lock also makes the semaphore fair, and only its
-//! holder watches the leases.
+//! first joins a queue. It lists the earlier contenders, and then counts the leases. If a permit
+//! remains after one for each earlier contender, it exchanges its contender for a lease in one
+//! transaction. Otherwise it waits. The first contender holds the *queue lock*, and only it watches
+//! the leases. No client passes a contender that needs several permits.
 //!
-//! `try_acquire` must not wait for the queue lock. It joins the queue, and takes a permit only if
-//! one remains for each earlier client.
+//! # Why the limit holds
+//!
+//! Take the holders at any moment, and among them the client Z that joined the queue last. Each
+//! other holder joined before Z. Either Z saw its contender, and left a permit for it. Or it had
+//! left the queue, so its leases existed when Z counted. So Z has counted all these holders,
+//! and has found room for itself. Curator and kazoo also create a lease before they leave the
+//! queue, and they count only when they are first. The argument thus covers them too.
 
 use std::time::Duration;
 
-use futures::future::{select_all, try_join_all};
+use futures::future::{join, select_all, try_join_all};
 use serde::{Deserialize, Serialize};
 use tracing::Instrument;
 use zk_client::layout::MANY_PERMITS_PREFIX;
 use zk_client::ops::AclRule;
-use zk_client::{Handle, OneShot, OwnedNode};
+use zk_client::{Handle, OneShot, OwnedNode, Zxid};
 
 use crate::core::arguments::{check_path, invalid_argument};
 use crate::core::attempts::{RetryExt, wait_for_event, while_connected, with_timeout};
@@ -25,11 +31,12 @@ use crate::core::held_nodes::{HeldNodes, delete_owned_node};
 use crate::core::lock_metrics::record_lock_times;
 use crate::core::lock_options::LockOptions;
 use crate::core::lock_queue::{
-    LockQueue, Participant, create_if_held, list_children, sort_contenders,
+    LockQueue, LockWaiter, Participant, WaiterPosition, create_if_held, list_children,
+    sort_contenders,
 };
 use crate::core::stale_reads::is_stale_method;
 use crate::error::{Error, Result};
-use crate::layout::{Layout, LockKind, child_path, is_reserved_name};
+use crate::layout::{ContenderQueue, Layout, LockKind, child_path, is_reserved_name};
 use crate::resource::Resource;
 
 /// Where the number of permits of a [`Semaphore`] is defined.
@@ -145,14 +152,12 @@ impl Semaphore {
 
         let taking = async {
             loop {
-                let candidate = self.queue.enqueue_as(&name).await?;
-                let acquired = candidate.acquire_and_count_children(Some(&self.leases.directory));
-                let Some((queue_lock, leases)) = acquired.await? else {
-                    continue;
-                };
-                let taken = self.take_permits(queue_lock, count, leases).await?;
-                if let Some(taken) = taken {
-                    return Ok(taken);
+                let waiter = self.queue.enqueue_as(&name).await?;
+                let session = waiter.node().session().clone();
+                match self.take_permits(waiter, count).await {
+                    Ok(Some(taken)) => return Ok(taken),
+                    Err(error) if session.end().is_none() => return Err(error),
+                    Ok(None) | Err(_) => {}
                 }
             }
         };
@@ -173,11 +178,11 @@ impl Semaphore {
         let attempts = async {
             loop {
                 let own_node = self.queue.enqueue(LockKind::Lock).await?.into_node();
-                if !self.has_spare_permit(&own_node).await? {
+                if !self.has_spare_permits(&own_node, 1).await? {
                     delete_owned_node(own_node).await?;
                     return Ok(None);
                 }
-                let taken = self.exchange_lock_for_permits(own_node, 1).await?;
+                let taken = self.exchange_for_permits(own_node, 1).await?;
                 if let Some(taken) = taken {
                     return Ok(Some(Permit(taken.start_hold_timer("semaphore"))));
                 }
@@ -240,80 +245,102 @@ impl Semaphore {
         }
     }
 
-    /// Whether a permit remains after each client before `own_node` has taken one. This client can
-    /// then take it without the queue lock.
-    async fn has_spare_permit(&self, own_node: &OwnedNode) -> Result<bool> {
+    /// Waits for free permits and takes them. Returns `None` if this client loses its position.
+    async fn take_permits(
+        &self,
+        mut waiter: LockWaiter<'_>,
+        count: u32,
+    ) -> Result<Option<HeldNodes>> {
+        let session = waiter.node().session().clone();
+        let own_node = loop {
+            // Both reads share a round trip.
+            let (position, estimate) = join(
+                waiter.read_confirmed_position(),
+                self.estimate_free_permits(&session),
+            )
+            .await;
+            match position? {
+                WaiterPosition::NodeDeleted => return Ok(None),
+                _ if self.may_proceed(&waiter, estimate?, count).await? => {
+                    break waiter.into_node();
+                }
+                WaiterPosition::Behind(path) => waiter.wait_for_predecessor(&path).await?,
+                WaiterPosition::First => {
+                    let queue_lock = waiter.into_held_nodes();
+                    let wait = self.wait_for_free_permits(&session, count);
+                    match queue_lock.term().run(wait).await {
+                        Ok(waited) => waited?,
+                        Err(_lost) => return Ok(None),
+                    }
+                    break queue_lock.into_first_node();
+                }
+            }
+        };
+        self.exchange_for_permits(own_node, count).await
+    }
+
+    /// Like [`has_spare_permits`](Self::has_spare_permits), but prefers the page that the waiter
+    /// has just read. So the hand-overs of a full semaphore never list the whole queue.
+    async fn may_proceed(
+        &self,
+        waiter: &LockWaiter<'_>,
+        estimate: FreePermits,
+        count: u32,
+    ) -> Result<bool> {
+        let Some(((page, page_zxid), spare)) =
+            waiter.last_page().zip(estimate.count.checked_sub(count))
+        else {
+            return Ok(false);
+        };
+        let queue = ContenderQueue::new(&page.names);
+        let Some(earlier) = count_earlier_contenders(&queue, waiter.node()) else {
+            return Ok(false);
+        };
+        // After a lost connection, the count can be older than the page.
+        if page.is_complete && queue.is_certain() && *page_zxid <= estimate.zxid {
+            return Ok(earlier <= spare);
+        }
+        let others = page.child_count.saturating_sub(1);
+        if others > spare.min(LISTED_CONTENDERS_MAX) {
+            return Ok(false);
+        }
+        self.has_spare_permits(waiter.node(), count).await
+    }
+
+    /// Whether `count` permits remain after each client before `own_node` has taken one.
+    async fn has_spare_permits(&self, own_node: &OwnedNode, count: u32) -> Result<bool> {
         let zk = own_node.session();
         let directory = &self.queue.directory;
-        let mut counted_waiters = usize::MAX;
+        let mut counted_waiters = u32::MAX;
         loop {
             let names = list_children(zk, directory).await?;
             let queue = sort_contenders(zk, directory, &names).await?;
-            let names = queue.contenders().iter().map(|waiter| waiter.name());
-            let earlier: Vec<_> = names
-                .take_while(|name| *name != own_node.created().name())
-                .collect();
-            let needs_many = earlier
-                .iter()
-                .any(|name| name.contains(MANY_PERMITS_PREFIX));
-            if needs_many || earlier.len() >= counted_waiters {
+            let earlier = count_earlier_contenders(&queue, own_node);
+            let Some(earlier) = earlier.filter(|earlier| *earlier < counted_waiters) else {
                 return Ok(false);
-            }
+            };
 
-            let free = self.count_free_permits(None).await?;
-            if free as usize > earlier.len() {
+            let needed = earlier.saturating_add(count);
+            if self.estimate_free_permits(zk).await?.count >= needed
+                || self.count_free_permits(zk, None).await? >= needed
+            {
                 return Ok(true);
             }
-            // A waiter that has taken its permit between the two lists was counted twice.
-            counted_waiters = earlier.len();
+            // A waiter that has taken its permit between the two reads was counted twice.
+            counted_waiters = earlier;
         }
     }
 
-    /// Waits for free permits and takes them. Returns `None` if this client loses the queue lock
-    /// meanwhile. `leases` is a number of taken permits that the client saw while it held that
-    /// lock. Other clients have since taken only permits that this client does not need.
-    async fn take_permits(
+    /// Exchanges a contender for permits. One transaction deletes it and creates the last permit.
+    /// So the next client waits for only one write, and a lost contender gives no permits.
+    async fn exchange_for_permits(
         &self,
-        queue_lock: HeldNodes,
-        count: u32,
-        leases: Option<usize>,
-    ) -> Result<Option<HeldNodes>> {
-        let session = queue_lock.session().clone();
-        let permits_free = async {
-            match (&self.limit, leases) {
-                (Limit::Fixed(limit), Some(leases))
-                    if leases + count as usize <= *limit as usize =>
-                {
-                    Ok(())
-                }
-                _ => self.wait_for_free_permits(count).await,
-            }
-        };
-
-        let taken = match queue_lock.term().run(permits_free).await {
-            Ok(Ok(())) => {
-                self.exchange_lock_for_permits(queue_lock.into_first_node(), count)
-                    .await
-            }
-            Ok(Err(error)) => Err(error),
-            Err(_lost) => Ok(None),
-        };
-        match taken {
-            Err(_) if session.end().is_some() => Ok(None),
-            taken => taken,
-        }
-    }
-
-    /// Exchanges the queue lock for permits. One transaction releases the lock and creates the last
-    /// permit. So the next client waits for only one write, and a lost lock gives no permits.
-    async fn exchange_lock_for_permits(
-        &self,
-        queue_lock: OwnedNode,
+        contender: OwnedNode,
         count: u32,
     ) -> Result<Option<HeldNodes>> {
-        let zk = queue_lock.session().until_answered();
+        let zk = contender.session().until_answered();
         // The session must still be valid when the term of the permits begins.
-        let _lease = queue_lock.session().lease();
+        let _lease = contender.session().lease();
 
         let create = || {
             self.leases
@@ -322,7 +349,7 @@ impl Semaphore {
                 .owned()
         };
         let others = try_join_all((1..count).map(|_| create().into_future())).await?;
-        let release = zk.txn().release(&queue_lock);
+        let release = zk.txn().release(&contender);
         let last = create_if_held(&zk, release, create()).await?;
         let Some(last) = last else {
             return Ok(None);
@@ -336,31 +363,42 @@ impl Semaphore {
     }
 
     /// Waits until `count` permits are free.
-    async fn wait_for_free_permits(&self, count: u32) -> Result<()> {
-        // The first count sets no watch, because the permits are usually free.
-        if self.count_free_permits(None).await? >= count {
-            return Ok(());
-        }
+    async fn wait_for_free_permits(&self, zk: &Handle, count: u32) -> Result<()> {
         loop {
             let mut watches = Vec::new();
-            let free = self.count_free_permits(Some(&mut watches)).await?;
-            if free >= count {
+            if self.count_free_permits(zk, Some(&mut watches)).await? >= count {
                 return Ok(());
             }
             wait_for_event(select_all(watches)).await;
+            if self.estimate_free_permits(zk).await?.count >= count {
+                return Ok(());
+            }
         }
+    }
+
+    /// Counts the leases without a list. A child that is not a lease makes the result too low.
+    async fn estimate_free_permits(&self, zk: &Handle) -> Result<FreePermits> {
+        let leases = zk
+            .until_answered()
+            .exists(&self.leases.directory)
+            .with_zxid();
+        let (leases, limit) = join(leases, self.read_limit(zk, None)).await;
+        let (stat, zxid) = leases?;
+        let taken = stat.map_or(0, |stat| stat.num_children.unsigned_abs());
+        let count = limit?.saturating_sub(taken);
+        Ok(FreePermits { count, zxid })
     }
 
     /// Returns the number of free permits. Adds watches that end when the number may change to
     /// `watches`, if the caller passes them.
-    async fn count_free_permits(&self, mut watches: Option<&mut Vec<OneShot>>) -> Result<u32> {
-        let limit = self.read_limit(watches.as_deref_mut()).await?;
+    async fn count_free_permits(
+        &self,
+        zk: &Handle,
+        mut watches: Option<&mut Vec<OneShot>>,
+    ) -> Result<u32> {
+        let limit = self.read_limit(zk, watches.as_deref_mut()).await?;
 
-        let list = self
-            .leases
-            .zk
-            .until_answered()
-            .children(&*self.leases.directory);
+        let list = zk.until_answered().children(&*self.leases.directory);
         let leases = match watches {
             Some(watches) => {
                 let (leases, watch) = list.watched().optional().await?.unzip();
@@ -376,14 +414,14 @@ impl Semaphore {
     }
 
     /// Returns the number of all permits. Adds a watch of its znode to `watches`, if both exist.
-    async fn read_limit(&self, watches: Option<&mut Vec<OneShot>>) -> Result<u32> {
+    async fn read_limit(&self, zk: &Handle, watches: Option<&mut Vec<OneShot>>) -> Result<u32> {
         let path = match &self.limit {
             Limit::Fixed(limit) => return Ok(*limit),
             Limit::Stored => &self.path,
             Limit::Shared(path) => path,
         };
 
-        let read = self.leases.zk.until_answered().get(path);
+        let read = zk.until_answered().get(path);
         let node = match watches {
             Some(watches) => {
                 let (node, watch) = read.watched().await?;
@@ -402,6 +440,27 @@ impl Semaphore {
     }
 }
 
+/// A lower bound for the free permits, and the state of the tree that it describes.
+#[derive(Clone, Copy)]
+struct FreePermits {
+    count: u32,
+    zxid: Zxid,
+}
+
+/// Returns `None` if a contender before `own_node` needs several permits.
+fn count_earlier_contenders(queue: &ContenderQueue<'_>, own_node: &OwnedNode) -> Option<u32> {
+    let own_name = own_node.created().name();
+    let names = queue.contenders().iter().map(|contender| contender.name());
+    let mut count = 0;
+    for name in names.take_while(|name| *name != own_name) {
+        if name.contains(MANY_PERMITS_PREFIX) {
+            return None;
+        }
+        count += 1;
+    }
+    Some(count)
+}
+
 fn parse_text_limit(data: &[u8]) -> Option<u32> {
     let text = str::from_utf8(data).ok()?;
     text.trim().parse().ok()
@@ -411,6 +470,9 @@ fn parse_binary_limit(data: &[u8]) -> Option<u32> {
     let bytes = data.try_into().ok()?;
     u32::try_from(i32::from_be_bytes(bytes)).ok()
 }
+
+/// In a longer queue, a waiter does not list the contenders to pass them. A list has 60 KB then.
+const LISTED_CONTENDERS_MAX: u32 = 1024;
 
 /// The names of Curator's leases begin with this text. The sequence number follows.
 const LEASE_PREFIX: &str = "lease-";

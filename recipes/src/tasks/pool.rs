@@ -183,6 +183,7 @@ impl TaskPool {
         let zk = &self.zk;
         let path = self.checked_task_paths(name)?.task;
         let directory = self.subdirectory_path("tasks");
+        let _turn = zk.wait_for_write_turn(&path).await;
         loop {
             zk.sync(&path).await?;
             // The version of a task starts at zero again after a removal. The version of the

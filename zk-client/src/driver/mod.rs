@@ -595,13 +595,13 @@ impl Driver {
         let Some(session_info) = self.session_info.take() else {
             return;
         };
+        metrics::count_session_end(end);
         // The log comes last, because it can block.
         session_info.mark_ended(end, now);
         if !matches!(end, SessionEnd::Closed | SessionEnd::Detached) {
             let session = session_info.id;
             tracing::warn!(target: "zk_client", %session, %end, "session ended");
         }
-        metrics::count_session_end(end);
     }
 
     /// Logs a warning, once, if every server was tried and none could be reached.

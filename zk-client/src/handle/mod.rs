@@ -29,8 +29,10 @@ use crate::handle::builder::ClientBuilder;
 use crate::handle::lease::Lease;
 use crate::logged_warnings::LoggedWarnings;
 use crate::ops::AclRule;
+use crate::ops::directory_forecast::DirectoryForecast;
 use crate::ops::listing::SharedListings;
 use crate::ops::retry::RetryPolicy;
+use crate::ops::write_turns::TurnQueues;
 use crate::random::RandomSource;
 use crate::runtimes::BackgroundRuntimes;
 use crate::session::WatcherId;
@@ -61,6 +63,8 @@ pub(crate) struct SharedClientState {
     pub(crate) marker_directory: String,
     pub(crate) listings: SharedListings,
     pub(crate) warnings: LoggedWarnings,
+    pub(crate) turn_queues: std::sync::Mutex<TurnQueues>,
+    pub(crate) directory_forecast: std::sync::Mutex<DirectoryForecast>,
 }
 
 /// The operations on znodes. [`Client`] and [`SessionRef`] dereference to this type. A function
@@ -430,6 +434,8 @@ impl Client {
             marker_directory,
             listings: SharedListings::default(),
             warnings: LoggedWarnings::default(),
+            turn_queues: std::sync::Mutex::default(),
+            directory_forecast: std::sync::Mutex::default(),
         };
         let handle = Handle(Arc::new(HandleInner {
             shared: Arc::new(shared),

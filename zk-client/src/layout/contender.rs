@@ -196,7 +196,9 @@ impl<'a> Contender<'a> {
 fn split_sequence(name: &str, length: usize) -> Option<(&str, i32)> {
     let (head, digits) = name.split_at_checked(name.len().checked_sub(length)?)?;
     let seq = digits.parse::<i32>().ok()?;
-    (format!("{seq:010}") == digits).then_some((head, seq))
+    // The usual case needs no allocation.
+    let has_ten_digits = length == 10 && !digits.starts_with(['+', '-']);
+    (has_ten_digits || format!("{seq:010}") == digits).then_some((head, seq))
 }
 
 /// Parses the part of a name before the sequence number.

@@ -26,7 +26,7 @@ use zk_proto::{OpCode, Zxid};
 use super::create::{Create, Created, PreparedCreate};
 use super::listing::DirectorySearch;
 use super::owned::{DeleteOnDrop, OwnedNode};
-use super::parents::MissingParents;
+use super::parents::{EarlyDirectory, MissingParents};
 use super::pending::{OverloadPolicy, Pending};
 use super::retry::Retry;
 use super::txn::{Txn, TxnOp, TxnResult, mismatched_results_error};
@@ -42,11 +42,19 @@ pub(super) fn start(
     on_overload: OverloadPolicy,
 ) -> Pending<OwnedNode> {
     let mut create_loop = CreateLoop::new(create, txn);
+    // A transaction can fail for another reason, and would then leave an unused directory.
+    let early_directory = match create_loop.txn {
+        None => EarlyDirectory::send(&create_loop.create),
+        Some(_) => None,
+    };
     let first_reply = match create_loop.send(on_overload) {
         Ok(reply) => reply,
         Err(error) => return Pending::failed(error),
     };
     Pending::from_future(async move {
+        if let Some(directory) = early_directory {
+            directory.finish(&create_loop.create).await;
+        }
         let deadline = create_loop.retry.deadline;
         let created = create_loop.run_until_created(first_reply);
         let Some((created, zxid)) = deadline.run_with_timeout(created).await.transpose()? else {

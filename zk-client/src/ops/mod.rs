@@ -7,6 +7,7 @@ mod commit_once;
 mod create;
 mod create_loop;
 mod derived_acl;
+pub(crate) mod directory_forecast;
 mod fixed_name;
 pub(crate) mod listing;
 mod lost_results;
@@ -23,6 +24,7 @@ mod txn;
 mod value_node;
 mod watch;
 mod write;
+pub(crate) mod write_turns;
 
 #[doc(hidden)]
 pub use acl_copy::has_same_readers;
@@ -45,6 +47,8 @@ pub use txn::{ReadResult, ReadTxn, Txn, TxnOp, TxnOwned, TxnResult};
 pub use value_node::ValueNode;
 pub use watch::Watch;
 pub use write::{Delete, Set, SetAcl};
+#[doc(hidden)]
+pub use write_turns::WriteTurn;
 
 /// Gives a builder `timeout`, `submit` and `IntoFuture`, from its method `start(self,
 /// OverloadPolicy)`.

@@ -89,6 +89,8 @@ pub struct PageNames {
     pub names: Vec<String>,
     /// Whether all children are listed, except those behind the child [`ChildPages::up_to`].
     pub is_complete: bool,
+    /// The number of all children.
+    pub child_count: u32,
 }
 
 impl ChildPages {
@@ -190,9 +192,11 @@ impl ChildPages {
         self.request_page().and_then(|response| match response {
             Response::Page(page) => Ok(PageNames {
                 is_complete: !page.has_earlier_children && page.next.is_none(),
+                child_count: page.stat.num_children.unsigned_abs(),
                 names: page.children.into_iter().map(|child| child.name).collect(),
             }),
-            Response::ChildrenAndStat(names, _) => Ok(PageNames {
+            Response::ChildrenAndStat(names, stat) => Ok(PageNames {
+                child_count: stat.num_children.unsigned_abs(),
                 is_complete: true,
                 names: names.into_iter().map(String::from).collect(),
             }),

@@ -1,8 +1,13 @@
 //! Creates the missing parents of a znode.
 
+use std::sync::{MutexGuard, PoisonError};
+
+use zk_proto::path::parent_of;
 use zk_proto::{OpCode, Stat};
 
-use super::create::{Create, Parents};
+use super::create::{Create, Created, Parents};
+use super::directory_forecast::DirectoryForecast;
+use super::pending::Pending;
 use crate::error::{Error, ErrorKind, Outcome, Result};
 
 /// Counts how often one create has found its parents missing. The servers can delete a container
@@ -20,10 +25,60 @@ impl MissingParents {
             return Err(no_node);
         }
         self.rounds += 1;
+        if let Some(directory) = contender_directory(create) {
+            forecast(create).correct(&directory, true);
+        }
         create_ancestors(create).await.map_err(|error| {
             error.for_outer_operation(OpCode::CREATE2, create.path.clone(), Outcome::NotApplied)
         })
     }
+}
+
+/// The create of a directory that the client has sent before it knew whether that is missing.
+pub(super) struct EarlyDirectory {
+    path: String,
+    reply: Pending<Created>,
+}
+
+impl EarlyDirectory {
+    /// Sends the request if `create` is that of a contender whose directory is probably missing.
+    pub(super) fn send(create: &Create) -> Option<Self> {
+        let path = contender_directory(create)?;
+        let is_missing = forecast(create).record_use(&path);
+        // An invalid create must leave no directory.
+        if !is_missing || create.prepare(None).is_err() {
+            return None;
+        }
+        let zk = create.handle.without_chroot().without_retry();
+        let mut directory = zk.with_recovery(true).create(&path, "");
+        directory.timeout = create.timeout;
+        if create.parents == Parents::Container {
+            directory = directory.container();
+        }
+        let reply = directory.submit();
+        Some(Self { path, reply })
+    }
+
+    /// Waits for the reply. After an error, the create of the contender shows what to do.
+    pub(super) async fn finish(self, create: &Create) {
+        if self.reply.await.is_err() {
+            forecast(create).correct(&self.path, false);
+        }
+    }
+}
+
+/// The absolute path of the parent, if `create` is that of a contender and may create that parent.
+/// A directory with a derived ACL does not count, because it needs a read first.
+fn contender_directory(create: &Create) -> Option<String> {
+    let is_contender = create.is_ephemeral() && create.is_sequential();
+    let may_create = create.parents != Parents::Require && create.handle.acl_source().is_none();
+    (is_contender && may_create)
+        .then(|| parent_of(&create.prepend_chroot(create.path.clone())).to_owned())
+}
+
+fn forecast(create: &Create) -> MutexGuard<'_, DirectoryForecast> {
+    let forecast = &create.handle.shared_state().directory_forecast;
+    forecast.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Creates all missing ancestors, including the handle's root. It first checks which ones exist.

@@ -2,7 +2,7 @@
 //!
 //! If several clients write the same version, one succeeds. The servers still log the rejected
 //! writes, which delays the successful ones. So a client pauses after a rejected write. The pause
-//! grows with each conflict, and shrinks with each success.
+//! grows with each conflict, and shrinks with each success. The tasks of one client take turns.
 #![expect(
     clippy::disallowed_methods,
     reason = "a pause depends on the time of a write"
@@ -21,7 +21,7 @@ use zk_proto::path::{join as child_path, parent_of};
 use zk_proto::{Add, ExtendedOp, OpCode};
 
 use super::commit_once::AppliedTxn;
-use super::txn::{is_extension_refused, mismatched_results_error};
+use super::txn::{Txn, is_extension_refused, mismatched_results_error};
 use super::{AclRule, Node};
 use crate::layout::KEEP_NODE;
 use crate::{Error, ErrorKind, Handle, IntoData, Result, RetryPolicy};
@@ -71,7 +71,14 @@ impl ValueNode {
     /// As [`Txn::commit_once`](crate::Txn::commit_once).
     pub async fn set(&self, data: impl IntoData) -> Result<()> {
         let data = data.into_data();
-        self.update(|_| Ok((Some(data.clone()), ()))).await
+        loop {
+            let node = self.zk.get(&*self.path).optional().await?;
+            // A write with a version could lose against the additions of others for ever.
+            let is_written = self.try_write(node.as_ref(), data.clone()).await?;
+            if is_written {
+                return Ok(());
+            }
+        }
     }
 
     /// Adds to a counter as [`Handle::add`] does. The sum wraps around unless there is a `sum_max`.
@@ -87,25 +94,63 @@ impl ValueNode {
             sum_max,
             receipt: None,
         };
-        let txn = self.zk.txn().extended(ExtendedOp::Add(add.clone()));
-        let sum = match txn.apply_once().await.and_then(AppliedTxn::into_receipt) {
-            // The ordinary requests create the znode, keep a container, or find the right error.
-            Err(error) if is_extension_refused(&error) => self.add_with_update(&add).await?,
-            sum => sum?,
+        // An update of this client would otherwise lose against its additions.
+        if self.zk.has_write_turn(&add.path) {
+            drop(self.zk.wait_for_write_turn(&self.path).await);
+        }
+        let sum = match self.add_with_extension(&add).await? {
+            Some(sum) => sum,
+            // The ordinary requests also keep a container, and find the right error.
+            None => self.add_with_update(&add).await?,
         };
         add.parse(&sum).ok_or_else(mismatched_results_error)
     }
 
+    /// Returns `None` if the server cannot add. The fallback loses against each `add` of another
+    /// client, so this first removes the obstacles that other clients may not have.
+    async fn add_with_extension(&self, add: &Add) -> Result<Option<Bytes>> {
+        let mut with_counter_acl = None;
+        loop {
+            let zk = with_counter_acl.as_ref().unwrap_or(&self.zk);
+            let txn = zk.txn().extended(ExtendedOp::Add(add.clone()));
+            let refusal = match txn.apply_once().await.and_then(AppliedTxn::into_receipt) {
+                Err(error) if is_extension_refused(&error) => error,
+                sum => return sum.map(Some),
+            };
+            match refusal.kind() {
+                ErrorKind::NoNode => {
+                    let sum = self.compute_sum(add, None)?;
+                    let is_created = self.try_write(None, sum.clone()).await?;
+                    if is_created {
+                        return Ok(Some(sum));
+                    }
+                }
+                // The server stores the sum only in a key that has the ACL of the counter.
+                ErrorKind::InvalidAcl if with_counter_acl.is_none() => {
+                    match self.zk.with_acl_of(&self.path).await {
+                        Err(error) if error.kind() == ErrorKind::NoAuth => return Ok(None),
+                        zk => with_counter_acl = Some(zk?),
+                    }
+                }
+                _ => return Ok(None),
+            }
+        }
+    }
+
     async fn add_with_update(&self, add: &Add) -> Result<Bytes> {
         self.update(|node| {
-            let Some(sum) = add.apply(node.map_or(&[], |node| &node.data)) else {
-                let path = Some(self.path.clone());
-                let kind = ErrorKind::BadArguments("no counter, or its sum would be too high");
-                return Err(Error::not_applied(OpCode::ADD, path, kind));
-            };
+            let sum = self.compute_sum(add, node)?;
             Ok((Some(sum.clone()), sum))
         })
         .await
+    }
+
+    fn compute_sum(&self, add: &Add, node: Option<&Node>) -> Result<Bytes> {
+        add.apply(node.map_or(&[], |node| &node.data))
+            .ok_or_else(|| {
+                let kind = ErrorKind::BadArguments("no counter, or its sum would be too high");
+                Error::not_applied(OpCode::ADD, Some(self.path.clone()), kind)
+            })
     }
 
     /// Replaces the value exactly once with the data that `change` returns, if any. If another
@@ -117,6 +162,7 @@ impl ValueNode {
         &self,
         mut change: impl FnMut(Option<&Node>) -> Result<(Option<Bytes>, T), E>,
     ) -> Result<T, E> {
+        let _turn = self.zk.wait_for_write_turn(&self.path).await;
         let mut node = self.zk.get(&*self.path).optional().await?;
         let mut is_synced = false;
         let mut has_paused = false;
@@ -131,42 +177,18 @@ impl ValueNode {
                 is_synced = true;
                 continue;
             };
-            if let Some(old) = &node {
-                let is_same_znode = keep_node(&self.zk, &self.path, old).await?;
-                if !is_same_znode {
-                    node = self.read().await?;
-                    continue;
-                }
-            }
-
-            let txn = match &node {
-                Some(node) => {
-                    let set = self.zk.set(&*self.path, data);
-                    self.zk.txn().op(set.version(node.stat.version))
-                }
-                None => {
-                    let derived = self.zk.with_derived_acl().await?;
-                    self.zk.txn().op(derived.create(&*self.path, data))
-                }
+            let version = node.as_ref().map(|node| node.stat.version);
+            let Some(txn) = self.prepare_write(node.as_ref(), version, data).await? else {
+                node = self.read().await?;
+                continue;
             };
             // This read costs no round trip. After a conflict, it returns the winner's value.
             let next = lazy(|_| self.zk.get(&*self.path).optional());
             let sent = Instant::now();
-            let (written, next) = join(txn.commit_once(), next).await;
-            match written {
-                Ok(_) => {
-                    self.update_backoff_factor(|backoff_factor| backoff_factor - 1);
-                    return Ok(result);
-                }
-                Err(error) => match error.kind() {
-                    ErrorKind::BadVersion | ErrorKind::NodeExists => {}
-                    ErrorKind::NoNode if node.is_some() => {}
-                    ErrorKind::NoNode => {
-                        let zk = self.zk.with_retry(RetryPolicy::until_answered());
-                        zk.ensure(parent_of(&self.path)).await?;
-                    }
-                    _ => return Err(error.into()),
-                },
+            let (is_written, next) = join(self.commit(txn), next).await;
+            if is_written? {
+                self.update_backoff_factor(|backoff_factor| backoff_factor - 1);
+                return Ok(result);
             }
             node = next.await?;
             // The first write after a pause usually loses against a client that writes all the
@@ -181,6 +203,47 @@ impl ValueNode {
                 node = self.zk.get(&*self.path).optional().await?;
             }
         }
+    }
+
+    /// Creates the znode, or replaces any version of `old`. Returns `false` after a conflict.
+    async fn try_write(&self, old: Option<&Node>, data: Bytes) -> Result<bool> {
+        match self.prepare_write(old, None, data).await? {
+            Some(txn) => self.commit(txn).await,
+            None => Ok(false),
+        }
+    }
+
+    /// Returns `None` if the znode `old` is gone.
+    async fn prepare_write(
+        &self,
+        old: Option<&Node>,
+        version: Option<i32>,
+        data: Bytes,
+    ) -> Result<Option<Txn>> {
+        let Some(old) = old else {
+            let derived = self.zk.with_derived_acl().await?;
+            return Ok(Some(self.zk.txn().op(derived.create(&*self.path, data))));
+        };
+        let is_same_znode = keep_node(&self.zk, &self.path, old).await?;
+        let mut set = self.zk.set(&*self.path, data);
+        set.version = version;
+        Ok(is_same_znode.then(|| self.zk.txn().op(set)))
+    }
+
+    /// Returns `false` after a conflict, and after it has created a missing parent.
+    async fn commit(&self, txn: Txn) -> Result<bool> {
+        let Err(error) = txn.commit_once_without_results().await else {
+            return Ok(true);
+        };
+        match error.kind() {
+            ErrorKind::BadVersion | ErrorKind::NodeExists => {}
+            ErrorKind::NoNode => {
+                let zk = self.zk.with_retry(RetryPolicy::until_answered());
+                zk.ensure(parent_of(&self.path)).await?;
+            }
+            _ => return Err(error),
+        }
+        Ok(false)
     }
 
     /// Pauses after a conflict with the write of `winner`. Returns `false` if it has not paused.

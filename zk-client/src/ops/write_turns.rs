@@ -1,0 +1,120 @@
+//! Lets the tasks of one client take turns to read and rewrite a znode.
+//!
+//! Without turns, the task whose write succeeds gets its reply first, so it also wins again.
+//! The other tasks starve, and the servers log each of their rejected writes. Turns give only
+//! fairness: each write still checks the version.
+#![expect(clippy::disallowed_methods, reason = "a turn has a time limit")]
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
+
+use super::retry::Deadline;
+use crate::handle::Handle;
+
+/// A call that nobody polls delays the next call by this time.
+const TURN_DURATION_MAX: Duration = Duration::from_secs(1);
+
+/// The queues of one client, by absolute path. No queue is empty.
+#[derive(Debug, Default)]
+pub(crate) struct TurnQueues {
+    by_path: BTreeMap<String, TurnQueue>,
+    next_ticket: u64,
+}
+
+#[derive(Debug)]
+struct TurnQueue {
+    /// The call with the lowest ticket has the turn.
+    calls: BTreeMap<u64, Arc<Notify>>,
+    turn_end: Instant,
+}
+
+/// The position of a call in the queue of a znode. Dropping it passes the turn on.
+#[derive(Debug)]
+#[must_use = "the turn ends when this is dropped"]
+pub struct WriteTurn {
+    zk: Handle,
+    path: String,
+    ticket: u64,
+}
+
+impl Handle {
+    /// Waits for the earlier calls of this client that rewrite the znode, but at most for the time
+    /// limit of the handle.
+    #[doc(hidden)]
+    pub async fn wait_for_write_turn(&self, path: &str) -> WriteTurn {
+        let path = self.prepend_chroot_unchecked(path.to_owned());
+        let wakeup = Arc::new(Notify::new());
+        let ticket = self.turn_queues().enqueue(&path, Arc::clone(&wakeup));
+        let zk = self.clone();
+        let turn = WriteTurn { zk, path, ticket };
+
+        let end_overdue_turn = || self.turn_queues().end_overdue_turn(&turn.path, ticket);
+        let wait = async {
+            while let Some(turn_end) = end_overdue_turn() {
+                let _is_overdue = timeout_at(turn_end, wakeup.notified()).await;
+            }
+        };
+        Deadline::after(self.timeout()).run_with_timeout(wait).await;
+        turn
+    }
+
+    /// Whether a call of this client has the turn for this absolute path.
+    pub(super) fn has_write_turn(&self, path: &str) -> bool {
+        self.turn_queues().by_path.contains_key(path)
+    }
+
+    fn turn_queues(&self) -> MutexGuard<'_, TurnQueues> {
+        let queues = &self.shared_state().turn_queues;
+        queues.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for WriteTurn {
+    fn drop(&mut self) {
+        self.zk.turn_queues().remove(&self.path, self.ticket);
+    }
+}
+
+impl TurnQueues {
+    fn enqueue(&mut self, path: &str, wakeup: Arc<Notify>) -> u64 {
+        self.next_ticket += 1;
+        let queue = self.by_path.entry(path.to_owned()).or_insert(TurnQueue {
+            calls: BTreeMap::new(),
+            turn_end: Instant::now() + TURN_DURATION_MAX,
+        });
+        queue.calls.insert(self.next_ticket, wakeup);
+        self.next_ticket
+    }
+
+    /// Returns when the caller should check again, or `None` if no call precedes `ticket`.
+    fn end_overdue_turn(&mut self, path: &str, ticket: u64) -> Option<Instant> {
+        loop {
+            let queue = self.by_path.get(path)?;
+            let (&first, _) = queue.calls.range(..ticket).next()?;
+            if Instant::now() < queue.turn_end {
+                return Some(queue.turn_end);
+            }
+            self.remove(path, first);
+        }
+    }
+
+    fn remove(&mut self, path: &str, ticket: u64) {
+        let Some(queue) = self.by_path.get_mut(path) else {
+            return;
+        };
+        let had_turn = queue.calls.keys().next() == Some(&ticket);
+        queue.calls.remove(&ticket);
+        match queue.calls.values().next() {
+            None => drop(self.by_path.remove(path)),
+            Some(next) if had_turn => {
+                queue.turn_end = Instant::now() + TURN_DURATION_MAX;
+                next.notify_one();
+            }
+            Some(_) => {}
+        }
+    }
+}
