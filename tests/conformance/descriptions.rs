@@ -286,7 +286,12 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
     ("PersistentNode", || {
         Member::new(
             async |actor: Actor| {
-                join(PersistentNode::new(&actor.zk, actor.child("node"), "1")).await
+                join(PersistentNode::new(
+                    &actor.zk,
+                    actor.child(&actor.node_name),
+                    "1",
+                ))
+                .await
             },
             read_child,
         )
@@ -570,7 +575,11 @@ async fn store_child(actor: Actor, value: u16) -> Result<()> {
 }
 
 async fn read_child(actor: Actor) -> Result<Option<u16>> {
-    let node = actor.zk.get(actor.child("node")).optional().await?;
+    let node = actor
+        .zk
+        .get(actor.child(&actor.node_name))
+        .optional()
+        .await?;
     Ok(node.and_then(|node| parse(&node.data)))
 }
 
@@ -587,7 +596,7 @@ async fn join(node: PersistentNode) -> Result<Box<dyn Membership>> {
 
 async fn create_ttl_node(actor: &Actor, data: &str) -> Result<TtlNode> {
     let ttl = actor.duration_or(10 * SECOND);
-    Ok(TtlNode::create_or_ephemeral(&actor.zk, actor.child("node"), data, ttl).await?)
+    Ok(TtlNode::create_or_ephemeral(&actor.zk, actor.child(&actor.node_name), data, ttl).await?)
 }
 
 async fn join_fleet(actor: Actor, state: u16) -> Result<Agent> {
@@ -612,7 +621,7 @@ async fn publish_instance(actor: Actor, port: u16) -> Result<()> {
 
 /// Stores an address in a service that a registration has created, and leaves the service empty.
 async fn publish_fixed_address(actor: Actor, port: u16) -> Result<()> {
-    let registration = registry(&actor).register(ServiceInstance::new("web", "host"))?;
+    let registration = registry(&actor).register(ServiceInstance::new("web", &actor.node_name))?;
     registration.ready().await?;
     actor
         .zk

@@ -16,6 +16,7 @@ mod descriptions;
 mod families;
 mod full_quota;
 mod large_directory;
+mod load;
 mod network;
 mod outages;
 mod reads;
@@ -82,6 +83,8 @@ const RULES: &[(&str, Rule)] = &[
     ("move", rules::failing_work_is_offered_to_others),
     ("quota", full_quota::freeing_space_needs_no_space),
     ("growth", rules::znodes_and_costs_are_limited),
+    ("starve", load::no_call_starves),
+    ("flat", load::the_cost_of_a_call_is_flat),
     ("watch", rules::recipes_share_a_session),
 ];
 
@@ -97,7 +100,7 @@ type Table = BTreeMap<(usize, usize), (Result<Verdict>, usize)>;
 
 /// Prints the table, and panics if a recipe breaks a rule. The variable `ZK_CONFORMANCE` selects
 /// the cells whose `recipe/rule` contains its text, and prints the requests of failed runs.
-fn check_all_recipes(server: SocketAddr) {
+fn check_all_recipes(server: SocketAddr, has_extensions: bool) {
     run::record_panics();
     // The runs share this directory. The first run would otherwise send more requests.
     let markers = create("/.zk-markers", None, CreateMode::Persistent);
@@ -110,7 +113,8 @@ fn check_all_recipes(server: SocketAddr) {
         for (column, (rule, check)) in RULES.iter().enumerate() {
             let name = format!("{recipe}/{rule}");
             if name.contains(&filter) {
-                let cell = TableCell::new(server, &name, *describe, !filter.is_empty());
+                let cell =
+                    TableCell::new(server, has_extensions, &name, *describe, !filter.is_empty());
                 cells.push(((row, column), name, cell, check));
             }
         }

@@ -44,6 +44,8 @@ pub(super) struct Network(Arc<Mutex<NetworkState>>);
 pub(super) struct NetworkState {
     /// The fault that has yet to occur, and the number of requests before it.
     pub(super) fault: Option<(Fault, usize)>,
+    /// The longest time that the subject waits for a reply without a fault.
+    pub(super) latency: Option<Duration>,
     /// Answers the requests of the subject with NoAuth.
     pub(super) denies_access: bool,
     /// Lets every attempt to connect fail at once.
@@ -174,6 +176,10 @@ impl NetworkState {
         if role == Role::Subject && op != OpCode::PING {
             self.reply_bytes += reply.len();
             self.inject_fault(index, may_have_written)?;
+            if let Some(latency) = self.latency {
+                let delay = &mut self.connection(index).delay;
+                delay.get_or_insert_with(|| Box::pin(sleep(latency)));
+            }
         }
         self.connection(index).deliver(&reply);
         if self.is_flooded() {

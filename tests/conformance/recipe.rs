@@ -32,6 +32,20 @@ pub(crate) trait Recipe {
 
     fn properties(&self) -> RecipeProperties;
 
+    /// Makes the usual call, of which many can run at once. Returns the call that releases or
+    /// leaves.
+    fn begin_use(&self, actor: &Actor) -> Call<Call<()>>;
+
+    /// Follows or consumes what [`begin_use`](Self::begin_use) writes, without an end.
+    fn observe(&self, _: &Actor) -> Option<Call<()>> {
+        None
+    }
+
+    /// Adds [`Actor::jobs`], if the recipe offers jobs.
+    async fn add_jobs(&self, _: &Actor) -> Result<()> {
+        Ok(())
+    }
+
     /// The term of the subject after `start`.
     fn term(&self) -> Option<Term> {
         None
@@ -100,6 +114,8 @@ pub(crate) struct Actor {
     pub(crate) name: Argument<String>,
     pub(crate) duration: Argument<Option<Duration>>,
     pub(crate) options: Argument<LockOptions>,
+    /// The child of the path that a recipe for a single znode uses.
+    pub(crate) node_name: String,
     pub(crate) jobs: &'static [&'static str],
 }
 

@@ -28,15 +28,17 @@ pub(super) struct TableCell {
     pub(super) describe: Describe,
     pub(super) runs: usize,
     pub(super) server: SocketAddr,
+    pub(super) has_extensions: bool,
     /// The setting of the clients in the next runs.
     pub(super) marker_directory: &'static str,
-    name: String,
+    pub(super) name: String,
     prints_requests: bool,
 }
 
 impl TableCell {
     pub(super) fn new(
         server: SocketAddr,
+        has_extensions: bool,
         name: &str,
         describe: Describe,
         prints_requests: bool,
@@ -46,6 +48,7 @@ impl TableCell {
             runs: 0,
             marker_directory: "/.zk-markers",
             server,
+            has_extensions,
             name: name.to_owned(),
             prints_requests,
         }
@@ -97,6 +100,7 @@ impl TableCell {
                 name: Argument::default(),
                 duration: Argument::default(),
                 options: Argument::default(),
+                node_name: "node".to_owned(),
                 jobs: &["job"],
             };
             actor.name.value = name.to_owned();

@@ -23,5 +23,5 @@ fn check_server(kind: ServerKind) {
         .with_system_property("zookeeper.enforceQuota", "true")
         .with_system_property("znode.container.checkIntervalMs", &timeout_ms);
     let server = ServerProcess::start(kind, &settings);
-    check_all_recipes(server.address());
+    check_all_recipes(server.address(), kind == ServerKind::Ours);
 }

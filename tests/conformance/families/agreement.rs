@@ -13,9 +13,9 @@ use zk_recipes::barrier::BarrierGuard;
 use zk_recipes::tasks::{CommitOptions, Decision};
 use zk_recipes::{Barrier, DoubleBarrier, Term, TwoPhaseCommit};
 
-use super::super::recipe::{Actor, Actors, FullQuota, Recipe, RecipeProperties};
+use super::super::recipe::{Actor, Actors, Call, FullQuota, Recipe, RecipeProperties};
 use super::super::run::WAIT_MAX;
-use super::{DELAY, WriteCount};
+use super::{DELAY, WriteCount, use_until, use_until_drop};
 
 /// Promise: clients wait exactly while the barrier is set.
 #[derive(Default)]
@@ -62,6 +62,12 @@ impl Recipe for BarrierRound {
 
     async fn stop(&mut self, _: &Actors) -> Result<()> {
         Ok(())
+    }
+
+    fn begin_use(&self, actor: &Actor) -> Call<Call<()>> {
+        let barrier = barrier(actor);
+        let set = async move { Ok(barrier.set().await.map(|()| barrier)?) };
+        use_until(set, async |barrier: Barrier| Ok(barrier.remove().await?))
     }
 
     fn properties(&self) -> RecipeProperties {
@@ -141,6 +147,12 @@ impl Recipe for DoubleBarrierRound {
             guard.leave().await?;
         }
         Ok(())
+    }
+
+    fn begin_use(&self, actor: &Actor) -> Call<Call<()>> {
+        let barrier = double_barrier(actor);
+        let enter = async move { Ok(barrier.enter().await?) };
+        use_until(enter, async |guard: BarrierGuard| Ok(guard.leave().await?))
     }
 
     fn properties(&self) -> RecipeProperties {
@@ -255,6 +267,22 @@ impl Recipe for CommitRound {
 
     async fn stop(&mut self, _: &Actors) -> Result<()> {
         Ok(())
+    }
+
+    fn begin_use(&self, actor: &Actor) -> Call<Call<()>> {
+        let commit = commit(actor);
+        use_until_drop(async move { Ok(commit.propose("change", ["site"]).await?) })
+    }
+
+    fn observe(&self, actor: &Actor) -> Option<Call<()>> {
+        let mut proposals = commit(actor).join("site");
+        Some(Box::pin(async move {
+            loop {
+                let proposal = proposals.next().await.context("the stream has ended")??;
+                proposal.vote(true).await?;
+                proposal.done().await?;
+            }
+        }))
     }
 
     fn properties(&self) -> RecipeProperties {

@@ -10,8 +10,8 @@ use tokio::task::spawn_local;
 use tokio::time::sleep;
 use zk_client::async_trait;
 
-use super::super::recipe::{Actors, Recipe, RecipeProperties};
-use super::{ActorFn, ActorValueFn, DELAY, Function, ValueFunction};
+use super::super::recipe::{Actor, Actors, Call, Recipe, RecipeProperties};
+use super::{ActorFn, ActorValueFn, DELAY, Function, ValueFunction, use_until_drop};
 
 pub(crate) struct LocalCopy {
     /// The present value, and then the value after each change.
@@ -114,6 +114,20 @@ impl Recipe for Follower {
     async fn stop(&mut self, _: &Actors) -> Result<()> {
         self.copy = None;
         Ok(())
+    }
+
+    fn begin_use(&self, actor: &Actor) -> Call<Call<()>> {
+        use_until_drop((self.publish)(actor, 1))
+    }
+
+    fn observe(&self, actor: &Actor) -> Option<Call<()>> {
+        let follow = (self.follow)(actor);
+        Some(Box::pin(async {
+            let mut copy = follow.await?;
+            loop {
+                copy.values.next().await.context("the stream has ended")??;
+            }
+        }))
     }
 
     fn properties(&self) -> RecipeProperties {

@@ -11,7 +11,7 @@ use zk_recipes::Term;
 use super::super::recipe::{
     Actor, Actors, Call, Recipe, RecipeProperties, ResourceGuard, ResourceGuards,
 };
-use super::{ActorFn, DELAY, Function};
+use super::{ActorFn, DELAY, Function, use_until};
 
 type Contend = Box<dyn Fn(&Actor) -> ResourceGuards>;
 
@@ -103,9 +103,7 @@ impl Holder {
 impl Recipe for Holder {
     /// The peer holds the resource for a while, so the subject has to wait.
     async fn prepare(&mut self, actors: &Actors) -> Result<()> {
-        if let Some(add_jobs) = &self.add_jobs {
-            add_jobs(&actors.peer).await?;
-        }
+        self.add_jobs(&actors.peer).await?;
         let mut guards = self.contend_as_peer(actors);
         let guard = next_guard(&mut guards).await?;
         self.check_succession(&guard)?;
@@ -162,6 +160,21 @@ impl Recipe for Holder {
             self.is_released = session.end().is_none();
         }
         Ok(())
+    }
+
+    fn begin_use(&self, actor: &Actor) -> Call<Call<()>> {
+        let mut guards = (self.contend)(actor);
+        let acquire = async move { Ok((next_guard(&mut guards).await?, guards)) };
+        use_until(acquire, async |(guard, _guards): (ResourceGuard, _)| {
+            guard.release.await
+        })
+    }
+
+    async fn add_jobs(&self, actor: &Actor) -> Result<()> {
+        match &self.add_jobs {
+            Some(add_jobs) => add_jobs(actor).await,
+            None => Ok(()),
+        }
     }
 
     fn properties(&self) -> RecipeProperties {

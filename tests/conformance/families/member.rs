@@ -4,8 +4,8 @@
 use anyhow::{Result, ensure};
 use zk_client::async_trait;
 
-use super::super::recipe::{Actors, Recipe, RecipeProperties};
-use super::{ActorFn, Function};
+use super::super::recipe::{Actor, Actors, Call, Recipe, RecipeProperties};
+use super::{ActorFn, Function, use_until};
 
 /// The value that keeps a znode. The znode begins with the number 1.
 #[async_trait(?Send)]
@@ -87,6 +87,10 @@ impl Recipe for Member {
             Some(membership) => membership.leave().await,
             None => Ok(()),
         }
+    }
+
+    fn begin_use(&self, actor: &Actor) -> Call<Call<()>> {
+        use_until((self.join)(actor), |membership| membership.leave())
     }
 
     fn properties(&self) -> RecipeProperties {

@@ -53,6 +53,19 @@ pub(crate) trait ActorValueFn<T>: AsyncFn(Actor, u16) -> Result<T> + Copy + 'sta
 
 impl<T, F: AsyncFn(Actor, u16) -> Result<T> + Copy + 'static> ActorValueFn<T> for F {}
 
+/// Describes a use that `end` finishes, with the result of `begin`.
+fn use_until<T, F: Future<Output = Result<()>> + 'static>(
+    begin: impl Future<Output = Result<T>> + 'static,
+    end: impl FnOnce(T) -> F + 'static,
+) -> Call<Call<()>> {
+    Box::pin(async { Ok(Box::pin(end(begin.await?)) as Call<()>) })
+}
+
+/// Describes a use that ends when the result of `begin` is dropped.
+fn use_until_drop<T: 'static>(begin: impl Future<Output = Result<T>> + 'static) -> Call<Call<()>> {
+    use_until(begin, async |_kept| Ok(()))
+}
+
 /// The number of applied writes, as far as their caller can know it.
 #[derive(Debug, Default, Clone, Copy)]
 struct WriteCount {

@@ -7,9 +7,9 @@ use tokio::time::{sleep, timeout};
 use zk_client::{ErrorKind, async_trait};
 use zk_recipes::queue::{Deliveries, Items};
 
-use super::super::recipe::{Actor, Actors, FullQuota, Recipe, RecipeProperties};
+use super::super::recipe::{Actor, Actors, Call, FullQuota, Recipe, RecipeProperties};
 use super::super::run::recipe_error;
-use super::{ActorValueFn, DELAY, ValueFunction, WriteCount};
+use super::{ActorValueFn, DELAY, ValueFunction, WriteCount, use_until_drop};
 
 pub(crate) enum Consumer {
     Items(Items),
@@ -102,6 +102,19 @@ impl Recipe for QueueUser {
     async fn stop(&mut self, _: &Actors) -> Result<()> {
         self.consumer = None;
         Ok(())
+    }
+
+    fn begin_use(&self, actor: &Actor) -> Call<Call<()>> {
+        use_until_drop((self.put)(actor, 1))
+    }
+
+    fn observe(&self, actor: &Actor) -> Option<Call<()>> {
+        let mut consumer = (self.consume)(actor);
+        Some(Box::pin(async move {
+            loop {
+                RemovedItems::default().remove_item(&mut consumer).await?;
+            }
+        }))
     }
 
     fn properties(&self) -> RecipeProperties {

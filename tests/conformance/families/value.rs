@@ -3,8 +3,8 @@
 use anyhow::{Result, ensure};
 use zk_client::async_trait;
 
-use super::super::recipe::{Actor, Actors, FullQuota, Recipe, RecipeProperties};
-use super::{ActorFn, ActorValueFn, Function, ValueFunction, WriteCount};
+use super::super::recipe::{Actor, Actors, Call, FullQuota, Recipe, RecipeProperties};
+use super::{ActorFn, ActorValueFn, Function, ValueFunction, WriteCount, use_until_drop};
 
 /// Promise: each call counts exactly once, and no number is given twice.
 pub(crate) struct Counter {
@@ -51,6 +51,10 @@ impl Recipe for Counter {
 
     async fn stop(&mut self, _: &Actors) -> Result<()> {
         Ok(())
+    }
+
+    fn begin_use(&self, actor: &Actor) -> Call<Call<()>> {
+        use_until_drop((self.increment)(actor))
     }
 
     fn properties(&self) -> RecipeProperties {
@@ -121,6 +125,10 @@ impl Recipe for Writer {
 
     async fn stop(&mut self, _: &Actors) -> Result<()> {
         Ok(())
+    }
+
+    fn begin_use(&self, actor: &Actor) -> Call<Call<()>> {
+        use_until_drop((self.create)(actor, 1))
     }
 
     fn properties(&self) -> RecipeProperties {

@@ -113,6 +113,8 @@ pub enum InjectedBug {
     ReaderOverlooksWriter,
     /// A multi-lock does not wait for the holder of its last lock.
     MultiLockSkipsLast,
+    /// A client of a semaphore leaves no permit for the first contender.
+    SemaphoreOverlooksFirst,
     /// A candidate does not wait for the leader.
     SelectorOverlooksLeader,
     /// A client takes the lease of another client for expired.
@@ -193,6 +195,7 @@ impl InjectedBug {
             Self::CellWithoutVersion => (RecipeWorkload::Basic, "R5"),
             Self::ReaderOverlooksWriter => (RecipeWorkload::RwLock, "R1"),
             Self::MultiLockSkipsLast => (RecipeWorkload::MultiLock, "R1"),
+            Self::SemaphoreOverlooksFirst => (RecipeWorkload::Semaphore, "R1"),
             Self::SelectorOverlooksLeader => (RecipeWorkload::LeaderSelector, "R1"),
             Self::LeaseEndMisread => (RecipeWorkload::TimeLease, "R1"),
             Self::WorkerIdNotExclusive => (RecipeWorkload::WorkerIds, "R1"),

@@ -149,6 +149,7 @@ fn overlooks_first(bug: Bug, directory: &str, last_contender: &str) -> bool {
         Bug::ContestOverlooksFirst | Bug::SelectorOverlooksLeader => {
             directory.starts_with(LOCKS_ROOT)
         }
+        Bug::SemaphoreOverlooksFirst => directory.ends_with("/locks"),
         Bug::ReaderOverlooksWriter => last_contender.contains("__READ__"),
         Bug::MultiLockSkipsLast => MULTI_LOCK_PATHS.last() == Some(&directory),
         _ => false,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use zk_recipes::simulation::with_random_seed;
 use zk_recipes::tasks::TimeLeaseOptions;
-use zk_recipes::{LeaderSelector, MultiLock, RwLock, Term, TimeLease, WorkerIds};
+use zk_recipes::{LeaderSelector, MultiLock, RwLock, Semaphore, Term, TimeLease, WorkerIds};
 
 use crate::apps::task::AppTask;
 use crate::apps::{CLOCK_SKEW_MAX, HeldResource};
@@ -18,6 +18,8 @@ const WRITE_RIGHT: &str = "/held/rw (right to write)";
 /// A reader counts as one permit and a writer as all. No simulation has this many readers.
 const RW_LOCK_PERMITS: u32 = 100;
 pub(crate) const MULTI_LOCK_PATHS: [&str; 3] = ["/held/multi/a", "/held/multi/b", "/held/multi/c"];
+const PERMITS_PATH: &str = "/held/permits";
+const PERMITS: u32 = 4;
 const SELECTOR_PATH: &str = "/held/selector";
 const LEASE_PATH: &str = "/held/lease";
 pub(crate) const WORKER_IDS_PATH: &str = "/held/worker-ids";
@@ -141,6 +143,28 @@ pub(super) async fn use_worker_ids(mut task: AppTask) {
             let path = format!("{WORKER_IDS_PATH}/{}", worker.id());
             task.hold_and_release(HeldResource::exclusive(path, worker.token()), worker)
                 .await;
+        }
+    }
+}
+
+pub(super) async fn use_semaphore(mut task: AppTask) {
+    let semaphore = Semaphore::new(&task.zk, PERMITS_PATH, PERMITS);
+    while task.wait_think_time().await {
+        let permits = task.random.pick(&[1, 1, 1, 1, 2, 3]);
+        let permit = if permits == 1 && task.random.chance(250) {
+            task.wait_or_give_up("try", semaphore.try_acquire())
+                .await
+                .flatten()
+        } else {
+            task.wait_or_give_up("permits", semaphore.acquire_many(permits))
+                .await
+        };
+        if let Some(permit) = permit {
+            let resource = HeldResource {
+                permits,
+                ..HeldResource::shared(PERMITS_PATH, PERMITS, permit.token())
+            };
+            task.hold_and_release(resource, permit).await;
         }
     }
 }

@@ -27,6 +27,8 @@ pub enum RecipeWorkload {
     Basic,
     RwLock,
     MultiLock,
+    /// A contended `Semaphore` whose clients pass each other, also with several permits.
+    Semaphore,
     LeaderSelector,
     TimeLease,
     WorkerIds,
@@ -71,6 +73,7 @@ impl RecipeWorkload {
             Self::Basic => basic::start(task),
             Self::RwLock => task.spawn(locks::use_rw_lock),
             Self::MultiLock => task.spawn(locks::use_multi_lock),
+            Self::Semaphore => (0..3).for_each(|_| task.spawn(locks::use_semaphore)),
             Self::LeaderSelector => task.spawn(locks::use_leader_selector),
             Self::TimeLease => task.spawn(locks::use_time_lease),
             Self::WorkerIds => task.spawn(locks::use_worker_ids),
