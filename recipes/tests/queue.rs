@@ -240,62 +240,6 @@ async fn items_that_cannot_be_decoded_move_to_the_dead_items() {
     assert_eq!(dead_items, ["queue-0000000000", "queue-0000000002"]);
 }
 
-/// Returns one producer for each of two shards.
-async fn producers_for_two_shards(zk: &Client) -> [Queue; 2] {
-    let options = QueueOptions::default().shards(2);
-    let consumer = Queue::with_options(zk, "/q", options.clone());
-    let mut producers = Vec::new();
-    while producers.len() < 2 {
-        let producer = Queue::with_options(zk, "/q", options.clone());
-        producer.put("first").await.unwrap();
-        if sorted_children(zk, "/q").await.len() > producers.len() {
-            producers.push(producer);
-        }
-    }
-    let mut items = consumer.items();
-    while !consumer.is_empty().await.unwrap() {
-        assert_eq!(take_item(&mut items).await, "first");
-    }
-    producers.try_into().unwrap()
-}
-
-#[tokio::test]
-#[ignore = "long: cargo xtask test slow"]
-async fn the_items_of_each_producer_keep_their_order_and_no_shard_is_neglected() {
-    const ITEMS: usize = 250;
-    let (server, zk) = start_with_client().await;
-    let producers = producers_for_two_shards(&zk).await;
-    for item in 0..ITEMS {
-        for (name, producer) in ["a", "b"].iter().zip(&producers) {
-            producer.put(format!("{name} {item}")).await.unwrap();
-        }
-    }
-    assert_eq!(producers[0].len().await.unwrap(), 2 * ITEMS);
-    let mut deliveries = producers[0].deliveries();
-    let mut done = BTreeMap::<String, usize>::new();
-    for count in 1..=2 * ITEMS {
-        let delivery = next_delivery(&mut deliveries).await;
-        let text = String::from_utf8(delivery.data().to_vec()).unwrap();
-        let (name, item) = text.split_once(' ').unwrap();
-        let before = done.entry(name.to_owned()).or_default();
-        assert_eq!(item, before.to_string());
-        *before += 1;
-        or_timeout(delivery.ack()).await.unwrap();
-        assert!(count < ITEMS || done.len() == 2, "{done:?}");
-    }
-    // An idle consumer gets the next item from any shard.
-    for producer in &producers {
-        producer.put("last").await.unwrap();
-        let delivery = next_delivery(&mut deliveries).await;
-        assert_eq!(delivery.data(), b"last");
-        or_timeout(delivery.ack()).await.unwrap();
-    }
-    drop((deliveries, producers));
-    let claims = ["/q-claims", "/q-claims/0", "/q-claims/1"];
-    let left = [&["/q", "/q/0", "/q/1"][..], &claims].concat();
-    server.expect_only_nodes(&left).await.unwrap();
-}
-
 #[zk_testkit::test(check_leaks)]
 async fn a_typed_batch_keeps_its_priorities(zk: Client) {
     let queue = PriorityQueue::with_codec(&zk, "/q", Json);
@@ -668,7 +612,7 @@ async fn a_producer_that_may_not_join_the_line_gets_free_room() {
     let (_server, zk) = start_with_client().await;
     let queue = Queue::with_options(&zk, "/q", QueueOptions::default().items_max(1));
     queue.put("1").await.unwrap();
-    let line = zk.create("/.zk-markers/full-0|q", "");
+    let line = zk.create("/.zk-markers/full|q", "");
     line.acl([Acl::new(Perms::READ, Id::anyone())])
         .await
         .unwrap();
@@ -859,7 +803,6 @@ async fn an_error_names_the_invalid_argument(zk: Client) {
         ("deliveries_max", "/q", options().deliveries_max(0)),
         ("work_max", "/q", options().work_max(Duration::ZERO)),
         ("items_max", "/q", options().items_max(0)),
-        ("shards", "/q", options().shards(0)),
     ] {
         let queue = Queue::with_options(&zk, path, options);
         assert_eq!(name_in(queue.put("").await.unwrap_err()), name);

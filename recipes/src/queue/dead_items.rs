@@ -11,13 +11,13 @@ use zk_client::ops::AclRule;
 use zk_client::{Acl, ErrorKind, Handle, Node};
 
 use super::item_node::{ExpectedNode, commit_if_present, item_txn};
-use super::shard::{BATCH_BYTES_MAX, QueueShard};
+use super::state::{BATCH_BYTES_MAX, QueueState};
 use crate::core::attempts::RetryExt;
 use crate::error::{Result, is_applied};
 use crate::layout::child_path;
 use crate::simulation::rng;
 
-impl QueueShard {
+impl QueueState {
     pub(super) async fn move_to_dead_items(
         &self,
         zk: &Handle,
@@ -45,7 +45,7 @@ impl QueueShard {
 
     /// Keeps an item that this consumer has removed and may not put back.
     pub(super) async fn add_dead_item(&self, name: &str, data: &Bytes, acl: &[Acl]) -> Result<()> {
-        let zk = self.queue.zk.until_answered();
+        let zk = self.zk.until_answered();
         let (prefix, _) = name.split_at(name.len() - SEQUENCE_DIGITS);
         let mut dead_name = name.to_owned();
         loop {
@@ -64,8 +64,8 @@ impl QueueShard {
 
     /// Creates the directory of the dead items if it is missing, and returns its path.
     async fn ensure_dead_items(&self, zk: &Handle) -> Result<String> {
-        let zk = zk.for_recipe(&self.queue.path, AclRule::DeadItems);
-        let directory = self.path_in(&self.locate_dead_items(&zk).await?);
+        let zk = zk.for_recipe(&self.path, AclRule::DeadItems);
+        let directory = self.locate_dead_items(&zk).await?;
         zk.ensure(&directory).await?;
         Ok(directory)
     }
@@ -73,10 +73,10 @@ impl QueueShard {
     /// Returns the directory of the dead items. It is beside the queue, if the ACLs and the chroot
     /// allow that.
     async fn locate_dead_items(&self, zk: &Handle) -> Result<String> {
-        if let Some(directory) = &self.queue.options.dead {
+        if let Some(directory) = &self.options.dead {
             return Ok(directory.clone());
         }
-        let path = &self.queue.path;
+        let path = &self.path;
         let inner = child_path(path, INNER_DEAD);
         if path == "/" {
             return Ok(inner);

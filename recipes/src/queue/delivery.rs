@@ -20,9 +20,9 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 use zk_client::{ErrorKind, Outcome, OwnedNode, Parents, SessionRef, Zxid};
 
-use super::cursor::{ItemChoice, ShardCursor, on_task_failure};
+use super::consumer::{Consumer, ItemChoice, on_task_failure};
 use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
-use super::shard::{QueueShard, is_missing};
+use super::state::{QueueState, is_missing};
 use crate::core::arguments::DURATION_MAX;
 use crate::core::attempts::RetryExt;
 use crate::core::clock::now;
@@ -76,45 +76,46 @@ named_stream! {
 }
 
 pub(super) fn stream_deliveries<T: Send + 'static>(
-    cursor: ShardCursor,
+    consumer: Consumer,
     decode: ItemDecoder<T>,
 ) -> Deliveries<T> {
-    let batches = stream_batches(cursor, decode, 1).map_ok(|batch| stream::iter(batch).map(Ok));
+    let batches = stream_batches(consumer, decode, 1).map_ok(|batch| stream::iter(batch).map(Ok));
     Deliveries::new(batches.try_flatten())
 }
 
 pub(super) fn stream_batches<T: Send + 'static>(
-    cursor: ShardCursor,
+    consumer: Consumer,
     decode: ItemDecoder<T>,
     count: usize,
 ) -> DeliveryBatches<T> {
-    DeliveryBatches::new(cursor.into_stream(decode, count, |cursor, decode, count| {
-        claim_batch(cursor, decode, count).boxed()
-    }))
+    DeliveryBatches::new(
+        consumer.into_stream(decode, count, |consumer, decode, count| {
+            claim_batch(consumer, decode, count).boxed()
+        }),
+    )
 }
 
 /// Makes one attempt to claim at most `count` items. The result can be empty.
 async fn claim_batch<T: Send + 'static>(
-    cursor: &mut ShardCursor,
+    consumer: &mut Consumer,
     decode: ItemDecoder<T>,
     count: usize,
 ) -> Result<Vec<Delivery<T>>> {
-    let queue = Arc::clone(&cursor.current_shard().queue);
-    queue.locate_claims().await?;
-    let choice = cursor.wait_for_items(count).await?;
-    let zk = cursor.current_shard().claims_handle();
+    consumer.queue().locate_claims().await?;
+    let choice = consumer.wait_for_items(count).await?;
+    let zk = consumer.queue().claims_handle();
     let session = zk.until_answered().live_session().await?;
 
     // A task makes the claims, so that their time limits begin even if nobody polls the stream. It
     // outlives the stream, so that it can release what the server has chosen.
-    let shard = Arc::clone(cursor.current_shard());
+    let queue = Arc::clone(consumer.queue());
     let has_names = !choice.names.is_empty();
-    let task = tokio::spawn(shard.claim_items(session, choice, count, decode));
+    let task = tokio::spawn(queue.claim_items(session, choice, count, decode));
     let attempt = task.await.map_err(on_task_failure)??;
     if attempt.is_taken && attempt.errors.is_empty() {
-        cursor.on_taken(attempt.deliveries.len());
+        consumer.on_taken(attempt.deliveries.len());
     } else if attempt.is_taken || has_names {
-        cursor.on_named_attempt(&attempt.errors, false).await?;
+        consumer.on_named_attempt(&attempt.errors, false).await?;
     }
 
     let mut batch = Vec::new();
@@ -143,7 +144,7 @@ enum ClaimError {
     Item(Error),
 }
 
-impl QueueShard {
+impl QueueState {
     /// Claims the items that the server chooses, or else those that the consumer has chosen.
     async fn claim_items<T>(
         self: Arc<Self>,
@@ -258,7 +259,7 @@ impl QueueShard {
         let Some(item_node) = self.read_item_node(session, name, decode).await? else {
             return Ok(None);
         };
-        if self.queue.options.deliveries_max.is_none() {
+        if self.options.deliveries_max.is_none() {
             return Ok(Some(item_node));
         }
 
@@ -315,9 +316,9 @@ impl Delivery {
 
 impl<T> Delivery<T> {
     /// Delivers the first item of a claimed znode, and starts its time limit.
-    fn new(shard: &Arc<QueueShard>, nodes: HeldNodes, item_node: ItemNode<T>) -> Self {
+    fn new(queue: &Arc<QueueState>, nodes: HeldNodes, item_node: ItemNode<T>) -> Self {
         let ItemNode { name, node, items } = item_node;
-        let options = &shard.queue.options;
+        let options = &queue.options;
         let mut items = items.into_iter();
         let item = items.next().expect("a znode has at least one item");
         let rest = match items.len() {
@@ -325,7 +326,7 @@ impl<T> Delivery<T> {
             count => Some(options.format.keep_last_items(node.data, count)),
         };
         let claim = Arc::new(Claim {
-            shard: Arc::clone(shard),
+            queue: Arc::clone(queue),
             name,
             item_czxid: node.stat.czxid,
             rest,
@@ -338,7 +339,7 @@ impl<T> Delivery<T> {
             claim
                 .term
                 .set_time_limit(now() + work_max.min(DURATION_MAX));
-            let runtime = shard.queue.zk.session_runtime();
+            let runtime = queue.zk.session_runtime();
             let task = runtime.spawn(Arc::clone(&claim).release_at_time_limit());
             time_limit_task = Some(AbortOnDropHandle::new(task));
         }
@@ -456,7 +457,7 @@ impl<T> Drop for Delivery<T> {
 /// The part of a delivery that the task for its time limit shares.
 #[derive(Debug)]
 struct Claim {
-    shard: Arc<QueueShard>,
+    queue: Arc<QueueState>,
     name: String,
     item_czxid: Zxid,
     /// The other items of a znode from Curator's `putMulti`.
@@ -471,8 +472,8 @@ impl Claim {
     /// before a consumer can see the deletion of the claim.
     fn take_nodes(&self, has_failed: bool) -> Option<HeldNodes> {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
-        if nodes.is_some() && has_failed && !self.shard.queue.options.redelivery_pause.is_zero() {
-            self.shard.pause_item(&self.name);
+        if nodes.is_some() && has_failed && !self.queue.options.redelivery_pause.is_zero() {
+            self.queue.pause_item(&self.name);
         }
         nodes.take()
     }
@@ -513,7 +514,7 @@ async fn remove_claimed_items(
     for (claim, nodes) in claims {
         // The term ends first, so that the deletion of the claim does not count as a loss.
         claim.term.end(LossReason::Released);
-        let path = claim.shard.item_path(&claim.name);
+        let path = claim.queue.item_path(&claim.name);
         txn = nodes.add_release_to_txn(txn);
         txn = match (&claim.rest, rest_write) {
             (None, _) => txn.op(nodes.session().delete(&path)),
@@ -545,7 +546,7 @@ async fn remove_claimed_items(
         Some(end) if error.outcome() == Outcome::NotApplied => LossReason::SessionEnded(end),
         _ if is_missing(&error) => LossReason::Removed,
         _ => {
-            owner.shard.pause_item(&owner.name);
+            owner.queue.pause_item(&owner.name);
             return Err(error.into());
         }
     };

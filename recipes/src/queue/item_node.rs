@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use tracing::warn;
 use zk_client::{CodecError, Handle, Node, Outcome, RetryPolicy, Txn, Zxid};
 
-use super::shard::QueueShard;
+use super::state::QueueState;
 use crate::core::attempts::{Attempt, RetryExt, repeat};
 use crate::error::Result;
 
@@ -25,7 +25,7 @@ pub(super) struct ItemNode<T> {
     pub(super) items: Vec<T>,
 }
 
-impl QueueShard {
+impl QueueState {
     /// Reads and decodes a znode. Returns `None` if it has moved to the dead items instead.
     pub(super) async fn read_item_node<T>(
         &self,
@@ -50,7 +50,7 @@ impl QueueShard {
         node: &Node,
         decode: &ItemDecoder<T>,
     ) -> Option<Vec<T>> {
-        let options = &self.queue.options;
+        let options = &self.options;
         let deliveries = node.stat.version.cast_unsigned();
         if options.deliveries_max.is_some_and(|max| deliveries >= max) {
             warn!(

@@ -15,10 +15,10 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tracing::warn;
 use zk_client::{Acl, ErrorKind, Handle, Outcome, Zxid};
 
-use super::cursor::ShardCursor;
+use super::consumer::Consumer;
 use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
 use super::removal_task::{RevocableItems, run_removal};
-use super::shard::QueueShard;
+use super::state::QueueState;
 use crate::core::attempts::{RetryExt, TaskBackoff};
 use crate::core::stream::named_stream;
 use crate::error::{Error, Result, is_write_conflict};
@@ -58,23 +58,23 @@ named_stream! {
 }
 
 pub(super) fn stream_items<T: Send + 'static>(
-    cursor: ShardCursor,
+    consumer: Consumer,
     decode: ItemDecoder<T>,
 ) -> Items<T> {
-    let batches = cursor.into_stream(decode, 1, |cursor, decode, count| {
-        remove_batch(cursor, decode, count).boxed()
+    let batches = consumer.into_stream(decode, 1, |consumer, decode, count| {
+        remove_batch(consumer, decode, count).boxed()
     });
     let items = batches.map_ok(|nodes| stream::iter(nodes.into_iter().flatten()).map(Ok));
     Items::new(items.try_flatten())
 }
 
 pub(super) fn stream_batches<T: Send + 'static>(
-    cursor: ShardCursor,
+    consumer: Consumer,
     decode: ItemDecoder<T>,
     count: usize,
 ) -> ItemBatches<T> {
-    let batches = cursor.into_stream(decode, count, |cursor, decode, count| {
-        remove_batch(cursor, decode, count).boxed()
+    let batches = consumer.into_stream(decode, count, |consumer, decode, count| {
+        remove_batch(consumer, decode, count).boxed()
     });
     let batches = batches.map_ok(|nodes| Vec::from_iter(nodes.into_iter().flatten()));
     // A client that closes may have put back the whole batch.
@@ -83,17 +83,17 @@ pub(super) fn stream_batches<T: Send + 'static>(
 
 /// Makes one attempt to remove at most `count` znodes. The result can be empty.
 async fn remove_batch<T: Send + 'static>(
-    cursor: &mut ShardCursor,
+    consumer: &mut Consumer,
     decode: ItemDecoder<T>,
     count: usize,
 ) -> Result<Vec<RevocableItems<RemovedNode<T>>>> {
-    let choice = cursor.wait_for_items(count).await?;
+    let choice = consumer.wait_for_items(count).await?;
     if let Some(prefix) = choice.prefix_for_take {
-        let shard = Arc::clone(cursor.current_shard());
-        let take = shard.take(prefix, Arc::clone(&decode), count);
-        let taken = run_removal(&cursor.current_shard().queue.zk, take).await?;
+        let queue = Arc::clone(consumer.queue());
+        let take = queue.take(prefix, Arc::clone(&decode), count);
+        let taken = run_removal(&consumer.queue().zk, take).await?;
         if !taken.is_empty() {
-            cursor.on_taken(taken.len());
+            consumer.on_taken(taken.len());
             return Ok(taken);
         }
     }
@@ -101,20 +101,20 @@ async fn remove_batch<T: Send + 'static>(
     if choice.names.is_empty() {
         return Ok(Vec::new());
     }
-    remove_named_items(cursor, decode, choice.names).await
+    remove_named_items(consumer, decode, choice.names).await
 }
 
 /// Reads the znodes with these names, and deletes the readable ones together.
 async fn remove_named_items<T: Send + 'static>(
-    cursor: &mut ShardCursor,
+    consumer: &mut Consumer,
     decode: ItemDecoder<T>,
     names: Vec<String>,
 ) -> Result<Vec<RevocableItems<RemovedNode<T>>>> {
-    let shard = Arc::clone(cursor.current_shard());
-    let session = shard.queue.zk.until_answered().live_session().await?;
+    let queue = Arc::clone(consumer.queue());
+    let session = queue.zk.until_answered().live_session().await?;
     let reads = names
         .iter()
-        .map(|name| shard.read_with_acl(&session, name, &decode));
+        .map(|name| queue.read_with_acl(&session, name, &decode));
     let reads = join_all(reads).await;
 
     let mut nodes = Vec::new();
@@ -128,10 +128,10 @@ async fn remove_named_items<T: Send + 'static>(
     }
 
     let read_names: Vec<_> = nodes.iter().map(|(node, _)| node.name.clone()).collect();
-    let deletion = async move { shard.delete_items(&session, nodes).await };
+    let deletion = async move { queue.delete_items(&session, nodes).await };
     let mut removed = Vec::new();
     let mut is_item_gone = false;
-    match run_removal(&cursor.current_shard().queue.zk, deletion).await {
+    match run_removal(&consumer.queue().zk, deletion).await {
         Ok(nodes) if nodes.len() < read_names.len() => is_item_gone = true,
         Ok(nodes) => removed = nodes,
         Err(Error::Client(error)) => match find_rejected_item(&read_names, &error) {
@@ -140,7 +140,7 @@ async fn remove_named_items<T: Send + 'static>(
         },
         Err(error) => return Err(error),
     }
-    cursor.on_named_attempt(&errors, is_item_gone).await?;
+    consumer.on_named_attempt(&errors, is_item_gone).await?;
     Ok(removed)
 }
 
@@ -154,7 +154,7 @@ fn find_rejected_item<'a>(names: &'a [String], error: &zk_client::Error) -> Opti
     names.get(error.txn_index()?)
 }
 
-impl QueueShard {
+impl QueueState {
     /// Reads an item, and the ACL with which it would be put back.
     async fn read_with_acl<T>(
         &self,
@@ -178,7 +178,7 @@ impl QueueShard {
         decode: ItemDecoder<T>,
         count: usize,
     ) -> Result<Vec<RemovedNode<T>>> {
-        let zk = self.queue.zk.until_answered();
+        let zk = self.zk.until_answered();
         let take = zk
             .take(self.items_path(), prefix)
             .skip_claimed(self.claims_path())
@@ -229,7 +229,7 @@ impl QueueShard {
         data: &Bytes,
         acl: &[Acl],
     ) -> Result<()> {
-        let mut backoff = TaskBackoff::new(&self.queue.zk, &self.item_path(name));
+        let mut backoff = TaskBackoff::new(&self.zk, &self.item_path(name));
         loop {
             match self.try_put_back(name, czxid, data, acl).await {
                 Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => {
@@ -251,7 +251,7 @@ impl QueueShard {
         data: &Bytes,
         acl: &[Acl],
     ) -> Result<()> {
-        let zk = self.queue.zk.until_answered();
+        let zk = self.zk.until_answered();
         // The old name keeps the order. But a newer directory needs that name for a new item.
         let directory = zk.exists(self.items_path()).await?;
         if directory.is_some_and(|stat| stat.czxid <= czxid) {
@@ -265,7 +265,7 @@ impl QueueShard {
             }
         }
 
-        let key = self.queue.options.format.parse(name);
+        let key = self.options.format.parse(name);
         let rank = key.map_or(Rank::Arrival, |key| key.rank);
         self.put_with(acl, vec![(rank, data.clone())]).await
     }
@@ -274,7 +274,7 @@ impl QueueShard {
 /// The items of a znode that this consumer has removed. Curator's `putMulti` writes several items
 /// into one znode. Dropping this value puts the remaining items back.
 struct RemovedNode<T> {
-    shard: Arc<QueueShard>,
+    queue: Arc<QueueState>,
     name: String,
     czxid: Zxid,
     data: Bytes,
@@ -283,10 +283,10 @@ struct RemovedNode<T> {
 }
 
 impl<T> RemovedNode<T> {
-    fn new(shard: &Arc<QueueShard>, item_node: ItemNode<T>, acl: Vec<Acl>) -> Self {
+    fn new(queue: &Arc<QueueState>, item_node: ItemNode<T>, acl: Vec<Acl>) -> Self {
         let ItemNode { name, node, items } = item_node;
         Self {
-            shard: Arc::clone(shard),
+            queue: Arc::clone(queue),
             name,
             czxid: node.stat.czxid,
             data: node.data,
@@ -310,16 +310,16 @@ impl<T> Drop for RemovedNode<T> {
             return;
         }
 
-        let shard = Arc::clone(&self.shard);
+        let queue = Arc::clone(&self.queue);
         let name = std::mem::take(&mut self.name);
         let acl = std::mem::take(&mut self.acl);
         let czxid = self.czxid;
-        let format = shard.queue.options.format;
+        let format = queue.options.format;
         let data = format.keep_last_items(self.data.clone(), self.items.len());
-        self.shard.queue.zk.spawn_final_task(async move {
-            let result = shard.put_back(&name, czxid, &data, &acl).await;
+        self.queue.zk.spawn_final_task(async move {
+            let result = queue.put_back(&name, czxid, &data, &acl).await;
             if let Err(error) = result {
-                let path = shard.item_path(&name);
+                let path = queue.item_path(&name);
                 warn!(path, %error, "cannot put back an item that was removed");
             }
         });

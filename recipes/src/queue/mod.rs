@@ -9,15 +9,13 @@
 //!  <path>-claims/queue-0000000017   the claim of the consumer that works on it; ephemeral
 //!  <path>-dead/queue-0000000017     an item that was delivered too often
 //!  /.zk-markers/idle|<path>/…       the line of the idle consumers; ephemeral
-//!  /.zk-markers/full-0|<path>/…     the line of the producers of a full shard; ephemeral
+//!  /.zk-markers/full|<path>/…       the line of the producers of a full queue; ephemeral
 //! ```
-//!
-//! With shards, an item is `<path>/<shard>/queue-0000000017`.
 //!
 //! Curator and kazoo expect only items below `<path>`. The other directories are children `.zk-*`
 //! only if the ACLs or the chroot allow nothing else.
 
-mod cursor;
+mod consumer;
 mod dead_items;
 mod delivery;
 mod into_item;
@@ -26,7 +24,7 @@ mod items;
 mod producer;
 mod queues;
 mod removal_task;
-mod shard;
+mod state;
 mod unclaimed_items;
 
 pub use delivery::{Deliveries, Delivery, DeliveryBatches};
@@ -53,8 +51,7 @@ options! {
     /// let options = QueueOptions::default()
     ///     .work_max(Duration::from_secs(60))
     ///     .deliveries_max(5)
-    ///     .items_max(1000)
-    ///     .shards(4);
+    ///     .items_max(1000);
     /// let queue = Queue::with_options(&zk, "/jobs", options);
     /// # Ok(()) });
     /// ```
@@ -87,12 +84,6 @@ options! {
         /// wakes fewer clients for a rare item. But a first client that is killed or paused can
         /// delay the others for that long. Default: `2s`.
         line_wait_max(Duration): Duration = Duration::from_secs(2), as "humantime_serde";
-        /// Sets the number of shards. [`items_max`](Self::items_max) applies to each shard.
-        /// Only clients with the same number of shards find all items. Other libraries do not
-        /// support shards.
-        ///
-        /// Items keep their order only within a shard. Each producer uses one shard. Default: 1.
-        shards(u16): u16 = 1;
     }
 }
 
@@ -111,7 +102,6 @@ impl QueueOptions {
             ("deliveries_max", self.deliveries_max == Some(0)),
             ("work_max", self.work_max == Some(Duration::ZERO)),
             ("items_max", self.items_max == Some(0)),
-            ("shards", self.shards == 0),
         ];
         match limits.into_iter().find(|(_, is_zero)| *is_zero) {
             Some((name, _)) => Err(invalid_argument(name, 0, "more than zero")),

@@ -13,18 +13,18 @@ use bytes::Bytes;
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::{Acl, Handle, Txn};
 
-use super::cursor::on_task_failure;
-use super::shard::{QueueShard, is_missing};
+use super::consumer::on_task_failure;
+use super::state::{QueueState, is_missing};
 use crate::core::arguments::invalid_argument;
 use crate::core::attempts::RetryExt;
 use crate::core::lock_queue::wait_for_children;
 use crate::error::Result;
 use crate::layout::{QueueFormat, Rank};
 
-impl QueueShard {
+impl QueueState {
     /// Adds a znode for each entry, all in one transaction.
     pub(super) async fn put(self: &Arc<Self>, nodes: Vec<(Rank, Bytes)>) -> Result<()> {
-        self.put_with(self.queue.zk.acl(), nodes).await
+        self.put_with(self.zk.acl(), nodes).await
     }
 
     /// Like [`put`](Self::put), with another ACL.
@@ -33,10 +33,10 @@ impl QueueShard {
         acl: &[Acl],
         nodes: Vec<(Rank, Bytes)>,
     ) -> Result<()> {
-        let options = &self.queue.options;
-        options.check(&self.queue.path)?;
+        let options = &self.options;
+        options.check(&self.path)?;
 
-        let zk = self.queue.zk.retrying();
+        let zk = self.zk.retrying();
         let count = nodes.len();
         let mut txn = zk.txn();
         for (rank, data) in nodes {
@@ -55,14 +55,14 @@ impl QueueShard {
 
     /// The part of an item's name before its sequence number.
     fn name_prefix(&self, rank: Rank) -> Result<String> {
-        let format = self.queue.options.format;
+        let format = self.options.format;
         format.prefix(rank).ok_or_else(|| match rank {
             Rank::Priority(priority) => invalid_argument("priority", priority, PRIORITIES),
             _ => invalid_argument("format", format, "Curator for a delay queue"),
         })
     }
 
-    /// Waits until the shard has at most `others_max` items, and then commits `txn`.
+    /// Waits until the queue has at most `others_max` items, and then commits `txn`.
     async fn add_items_when_they_fit(self: &Arc<Self>, txn: Txn, others_max: usize) -> Result<()> {
         let try_add = || async {
             // A task holds the lock, so that a put that nobody polls does not block the others.
@@ -76,9 +76,8 @@ impl QueueShard {
             return Ok(());
         }
 
-        let line = format!("full-{}", self.number);
-        let _first_position = self.queue.wait_in_line(&line).await;
-        let zk = self.queue.zk.until_answered();
+        let _first_position = self.wait_in_line("full").await;
+        let zk = self.zk.until_answered();
         while !is_added {
             let has_room = || self.has_at_most(&zk, others_max);
             wait_for_children(&zk, &self.items_path(), has_room).await?;
@@ -87,9 +86,9 @@ impl QueueShard {
         Ok(())
     }
 
-    /// Returns `false` if the shard has more than `others_max` items.
+    /// Returns `false` if the queue has more than `others_max` items.
     async fn try_add_items(self: Arc<Self>, txn: Txn, others_max: usize) -> Result<bool> {
-        let zk = self.queue.zk.retrying();
+        let zk = self.zk.retrying();
         let _lock = match self.put_lock.try_lock() {
             Ok(lock) => lock,
             Err(_) => {
@@ -120,8 +119,8 @@ impl QueueShard {
     }
 
     async fn create_directories(&self) -> Result<()> {
-        let options = &self.queue.options;
-        self.queue.zk.retrying().ensure(self.items_path()).await?;
+        let options = &self.options;
+        self.zk.retrying().ensure(self.items_path()).await?;
         // kazoo's producers create this directory too, so its consumers need no right to do so.
         if options.format == QueueFormat::KazooLocking && options.claims.is_none() {
             let zk = self.claims_handle().retrying();

@@ -11,9 +11,9 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use zk_client::{Codec, Handle, Raw};
 
-use super::cursor::ShardCursor;
+use super::consumer::Consumer;
 use super::item_node::ItemDecoder;
-use super::shard::Shards;
+use super::state::QueueState;
 use super::{
     Deliveries, DeliveryBatches, IntoItem, ItemBatches, Items, QueueOptions, delivery, items,
 };
@@ -28,7 +28,7 @@ macro_rules! queue {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
         pub struct $name<T = Bytes> {
-            shards: Shards,
+            state: Arc<QueueState>,
             codec: Arc<dyn Codec<T> + Send + Sync>,
             /// Whether the codec is [`Raw`], which can decode every item.
             is_raw: bool,
@@ -37,7 +37,7 @@ macro_rules! queue {
         impl<T> Clone for $name<T> {
             fn clone(&self) -> Self {
                 Self {
-                    shards: self.shards.clone(),
+                    state: Arc::clone(&self.state),
                     codec: Arc::clone(&self.codec),
                     is_raw: self.is_raw,
                 }
@@ -47,7 +47,7 @@ macro_rules! queue {
         impl<T> fmt::Debug for $name<T> {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.debug_struct(stringify!($name))
-                    .field("shards", &self.shards)
+                    .field("state", &self.state)
                     .finish_non_exhaustive()
             }
         }
@@ -90,9 +90,9 @@ macro_rules! queue {
                 codec: C,
                 options: QueueOptions,
             ) -> Self {
-                let shards = Shards::new(zk, path.into(), options);
+                let state = Arc::new(QueueState::new(zk, path.into(), options));
                 let is_raw = TypeId::of::<C>() == TypeId::of::<Raw>();
-                Self { shards, codec: Arc::new(codec), is_raw }
+                Self { state, codec: Arc::new(codec), is_raw }
             }
 
             /// The number of items, including those that are claimed or not due. Above 10,000, it
@@ -101,7 +101,7 @@ macro_rules! queue {
             /// # Errors
             /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
             pub async fn len(&self) -> Result<usize> {
-                self.shards.count_items().await
+                self.state.len().await
             }
 
             /// Whether the queue contains no items.
@@ -112,42 +112,42 @@ macro_rules! queue {
                 Ok(self.len().await? == 0)
             }
 
-            is_stale_method!(shards.own.queue.zk);
+            is_stale_method!(state.zk);
 
             fn encode(&self, rank: Rank, item: impl IntoItem<T>) -> Result<(Rank, Bytes)> {
                 let item = item.encode_with(&*self.codec)?;
-                Ok((rank, self.shards.own.queue.options.format.encode(item)))
+                Ok((rank, self.state.options.format.encode(item)))
             }
         }
 
         impl<T: Send + 'static> $name<T> {
             /// Claims the items one after the other.
             pub fn deliveries(&self) -> Deliveries<T> {
-                let cursor = ShardCursor::new(&self.shards, true);
-                delivery::stream_deliveries(cursor, self.decoder())
+                let consumer = Consumer::new(&self.state, true);
+                delivery::stream_deliveries(consumer, self.decoder())
             }
 
             /// Removes the items one after the other.
             pub fn items(&self) -> Items<T> {
-                items::stream_items(self.removing_cursor(), self.decoder())
+                items::stream_items(self.removing_consumer(), self.decoder())
             }
 
             /// Like [`deliveries`](Self::deliveries), but claims up to `count` items at once.
             pub fn delivery_batches(&self, count: usize) -> DeliveryBatches<T> {
-                let cursor = ShardCursor::new(&self.shards, true);
-                delivery::stream_batches(cursor, self.decoder(), count)
+                let consumer = Consumer::new(&self.state, true);
+                delivery::stream_batches(consumer, self.decoder(), count)
             }
 
             /// Like [`items`](Self::items), but removes up to `count` znodes at once.
             pub fn item_batches(&self, count: usize) -> ItemBatches<T> {
-                items::stream_batches(self.removing_cursor(), self.decoder(), count)
+                items::stream_batches(self.removing_consumer(), self.decoder(), count)
             }
 
             /// Lets the server remove the items only if none can be dead. The consumer must read
             /// an item that may be dead before it removes the item.
-            fn removing_cursor(&self) -> ShardCursor {
-                let has_limit = self.shards.own.queue.options.deliveries_max.is_some();
-                ShardCursor::new(&self.shards, self.is_raw && !has_limit)
+            fn removing_consumer(&self) -> Consumer {
+                let has_limit = self.state.options.deliveries_max.is_some();
+                Consumer::new(&self.state, self.is_raw && !has_limit)
             }
 
             fn decoder(&self) -> ItemDecoder<T> {
@@ -224,7 +224,7 @@ impl<T> Queue<T> {
     pub async fn put_all(&self, items: impl IntoIterator<Item: IntoItem<T>>) -> Result<()> {
         let encode = |item| self.encode(Rank::Arrival, item);
         let items = items.into_iter().map(encode).collect::<Result<_>>()?;
-        self.shards.own.put(items).await
+        self.state.put(items).await
     }
 }
 
@@ -264,7 +264,7 @@ impl<T> PriorityQueue<T> {
     ) -> Result<()> {
         let encode = |(priority, item)| self.encode(Rank::Priority(priority), item);
         let items = items.into_iter().map(encode).collect::<Result<_>>()?;
-        self.shards.own.put(items).await
+        self.state.put(items).await
     }
 }
 
@@ -314,7 +314,7 @@ impl<T> DelayQueue<T> {
             self.encode(Rank::At(to_unix_ms(time)), item)
         };
         let items = items.into_iter().map(encode).collect::<Result<_>>()?;
-        self.shards.own.put(items).await
+        self.state.put(items).await
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use zk_client::Handle;
 
-use super::cursor::on_task_failure;
+use super::consumer::on_task_failure;
 use crate::error::{Error, Result};
 
 /// The items of a removed znode. They end early if the client begins to close.

@@ -20,7 +20,7 @@ use tracing::warn;
 use zk_client::{ErrorKind, Handle, WatchEvent, WatchItem, WatchStream};
 use zk_proto::path::parent_of;
 
-use super::shard::QueueShard;
+use super::state::QueueState;
 use crate::core::arguments::DURATION_MAX;
 use crate::core::attempts::{RetryExt, wait_for_event};
 use crate::core::clock::{now, to_unix_ms, wall_clock_now};
@@ -41,7 +41,7 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Sorts in the order of the queue.
 type ItemKeyAndName = (ItemKey, String);
 
-/// The items of a shard on which its local consumers have failed.
+/// The items of a queue on which its local consumers have failed.
 #[derive(Debug, Default)]
 pub(super) struct FailedItems {
     /// The last pause of each item.
@@ -78,10 +78,10 @@ impl FailedItems {
     }
 }
 
-impl QueueShard {
+impl QueueState {
     /// Makes the local consumers skip an item, for twice as long as the last time.
     pub(super) fn pause_item(&self, name: &str) {
-        let options = &self.queue.options;
+        let options = &self.options;
         let Some(key) = options.format.parse(name) else {
             return;
         };
@@ -100,7 +100,7 @@ impl QueueShard {
 
     /// The prefix of the items that come first, unless the consumer has to choose among the items.
     pub(super) fn prefix_for_take(&self) -> Option<String> {
-        let options = &self.queue.options;
+        let options = &self.options;
         let is_in_order = matches!(options.format, QueueFormat::Curator | QueueFormat::Simple)
             && self.failed_items().pauses.is_empty();
         options.format.prefix(Rank::Arrival).filter(|_| is_in_order)
@@ -193,7 +193,7 @@ impl WatchedChildren {
 
 /// The items of a queue that no consumer has claimed.
 pub(super) struct UnclaimedItems {
-    shard: Arc<QueueShard>,
+    queue: Arc<QueueState>,
     items: WatchedChildren,
     claims: WatchedChildren,
     /// The number of items among which this consumer chooses. If several consumers all chose the
@@ -202,13 +202,13 @@ pub(super) struct UnclaimedItems {
 }
 
 impl UnclaimedItems {
-    pub(super) async fn open(shard: &Arc<QueueShard>) -> Result<Self> {
-        let zk = shard.queue.zk.until_answered();
-        let format = shard.queue.options.format;
+    pub(super) async fn open(queue: &Arc<QueueState>) -> Result<Self> {
+        let zk = queue.zk.until_answered();
+        let format = queue.options.format;
         Ok(Self {
-            shard: Arc::clone(shard),
-            items: WatchedChildren::start_watching(&zk, &shard.items_path(), format).await?,
-            claims: WatchedChildren::start_watching(&zk, &shard.claims_path(), format).await?,
+            queue: Arc::clone(queue),
+            items: WatchedChildren::start_watching(&zk, &queue.items_path(), format).await?,
+            claims: WatchedChildren::start_watching(&zk, &queue.claims_path(), format).await?,
             choice_window: 1,
         })
     }
@@ -221,7 +221,7 @@ impl UnclaimedItems {
     pub(super) async fn choose_due_items(&mut self, count: usize) -> Result<Option<Vec<String>>> {
         let claimed = self.claims.refresh_names().await?;
         let items = self.items.refresh_names().await?;
-        let mut failed = self.shard.failed_items();
+        let mut failed = self.queue.failed_items();
         failed.pauses.retain(|item, _| items.contains(item));
 
         let now_ms = to_unix_ms(wall_clock_now());
@@ -283,7 +283,7 @@ impl UnclaimedItems {
 
     /// The time until a pause ends or the first fresh item is due. `None` if no item is unclaimed.
     fn time_until_next_item(&self) -> Option<Duration> {
-        let failed = self.shard.failed_items();
+        let failed = self.queue.failed_items();
         let mut waits = Vec::new();
         for item in self.items.names.difference(&self.claims.names) {
             let Some(pause) = failed.pauses.get(item) else {
@@ -313,7 +313,7 @@ impl UnclaimedItems {
             return Ok(());
         };
         let item = (key, name.to_owned());
-        let path = self.shard.item_path(name);
+        let path = self.queue.item_path(name);
 
         match error.kind() {
             ErrorKind::NoNode if error.path() == Some(&path) => {
@@ -323,14 +323,14 @@ impl UnclaimedItems {
                 // An ACL can hide a claim and its deletion from the watch.
                 let claimed = self.claims.refresh_names().await?;
                 if !claimed.contains(&item) {
-                    self.shard.pause_item(name);
+                    self.queue.pause_item(name);
                 }
             }
             ErrorKind::SessionEnded(_) => {}
-            _ if is_write_conflict(error) => self.shard.pause_item(name),
+            _ if is_write_conflict(error) => self.queue.pause_item(name),
             _ => {
                 warn!(path, %error, "cannot take the item; trying again after a pause");
-                self.shard.pause_item(name);
+                self.queue.pause_item(name);
             }
         }
         Ok(())

@@ -46,7 +46,7 @@ pub(crate) enum ItemReport {
 
 pub(super) fn start(task: &mut AppTask, kind: QueueKind, consumer: ConsumerKind) {
     let random = &mut task.common_random;
-    let mut options = QueueOptions::default().shards(random.pick(&[1, 1, 1, 2]));
+    let mut options = QueueOptions::default();
     if random.chance(300) {
         options = options.items_max(3);
     }

@@ -1,12 +1,7 @@
 //! The directories of a queue, and the state that its producers and consumers share.
-//!
-//! A shard is a directory of items with a directory of claims. Most queues have one shard. With
-//! several, fewer consumers compete for the same item, and each one receives fewer events.
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Mutex, OnceLock};
 
-use futures::future::try_join_all;
-use rand::RngExt;
 use tracing::debug;
 use zk_client::ops::AclRule;
 use zk_client::{ErrorKind, Handle, Node, Outcome};
@@ -21,17 +16,8 @@ use crate::core::lock_options::LockOptions;
 use crate::core::lock_queue::LockQueue;
 use crate::error::{Result, is_write_conflict};
 use crate::layout::{LockKind, QueueFormat, child_path};
-use crate::simulation::rng;
 
-/// All shards of a queue.
-#[derive(Debug, Clone)]
-pub(super) struct Shards {
-    /// The shard into which this producer puts its items.
-    pub(super) own: Arc<QueueShard>,
-    pub(super) others: Arc<[Arc<QueueShard>]>,
-}
-
-/// The state that all shards share.
+/// The state that a queue shares with its clones and its consumers.
 #[derive(Debug)]
 pub(super) struct QueueState {
     pub(super) zk: Handle,
@@ -41,19 +27,12 @@ pub(super) struct QueueState {
     claims_path: OnceLock<String>,
     /// The parent of the lines, as soon as it is known.
     lines_path: OnceLock<String>,
-}
-
-/// One directory of items.
-#[derive(Debug)]
-pub(super) struct QueueShard {
-    pub(super) queue: Arc<QueueState>,
-    pub(super) number: u16,
     /// Held from counting the items until adding more.
     pub(super) put_lock: tokio::sync::Mutex<()>,
     pub(super) failed_items: Mutex<FailedItems>,
 }
 
-impl Shards {
+impl QueueState {
     pub(super) fn new(zk: &Handle, path: String, options: QueueOptions) -> Self {
         let claims_path = match &options.claims {
             Some(claims) => OnceLock::from(claims.clone()),
@@ -63,41 +42,23 @@ impl Shards {
             None if path == "/" && zk.root() == "/" => child_path(&path, INNER_CLAIMS).into(),
             None => OnceLock::new(),
         };
-        let numbers = 0..options.shards.max(1);
-        let queue = Arc::new(QueueState {
+        Self {
             zk: zk.for_recipe(&path, AclRule::Directory),
             path,
             options,
             claims_path,
             lines_path: OnceLock::new(),
-        });
-
-        let shard = |number| {
-            Arc::new(QueueShard {
-                queue: Arc::clone(&queue),
-                number,
-                put_lock: tokio::sync::Mutex::default(),
-                failed_items: Mutex::default(),
-            })
-        };
-        let own = rng().random_range(numbers.clone());
-        Self {
-            own: shard(own),
-            others: numbers.filter(|number| *number != own).map(shard).collect(),
+            put_lock: tokio::sync::Mutex::default(),
+            failed_items: Mutex::default(),
         }
     }
 
-    pub(super) async fn count_items(&self) -> Result<usize> {
-        let queue = &self.own.queue;
-        queue.options.check(&queue.path)?;
-        let zk = queue.zk.retrying();
-        let shards = std::iter::once(&self.own).chain(&*self.others);
-        let counts = shards.map(|shard| shard.count_items(&zk, LISTED_FOR_LEN_MAX));
-        Ok(try_join_all(counts).await?.into_iter().sum())
+    pub(super) async fn len(&self) -> Result<usize> {
+        self.options.check(&self.path)?;
+        self.count_items(&self.zk.retrying(), LISTED_FOR_LEN_MAX)
+            .await
     }
-}
 
-impl QueueState {
     /// Finds or creates the directory of the claims. Consumers with different rights must choose
     /// the same directory, or two of them could claim an item.
     ///
@@ -213,21 +174,11 @@ impl QueueState {
         };
         Ok(self.lines_path.get_or_init(|| directory.to_owned()))
     }
-}
-
-impl QueueShard {
-    /// The part of one of the queue's directories that belongs to this shard.
-    pub(super) fn path_in(&self, directory: &str) -> String {
-        match self.queue.options.shards {
-            1 => directory.to_owned(),
-            _ => child_path(directory, &self.number.to_string()),
-        }
-    }
 
     pub(super) fn items_path(&self) -> String {
-        match self.queue.options.format {
-            QueueFormat::KazooLocking => self.path_in(&child_path(&self.queue.path, "entries")),
-            _ => self.path_in(&self.queue.path),
+        match self.options.format {
+            QueueFormat::KazooLocking => child_path(&self.path, "entries"),
+            _ => self.path.clone(),
         }
     }
 
@@ -237,16 +188,16 @@ impl QueueShard {
 
     /// The result is final after [`QueueState::locate_claims`].
     pub(super) fn claims_path(&self) -> String {
-        match self.queue.claims_path.get() {
-            Some(directory) => self.path_in(directory),
-            None => self.path_in(&outer_claims_path(&self.queue.path)),
+        match self.claims_path.get() {
+            Some(directory) => directory.clone(),
+            None => outer_claims_path(&self.path),
         }
     }
 
     /// The handle for claims. Their fences need markers. If the ACLs allow nothing else, these are
     /// below the claims, where Curator and kazoo look only for the names of items.
     pub(super) fn claims_handle(&self) -> Handle {
-        let zk = self.queue.zk.for_recipe(&self.queue.path, AclRule::Claims);
+        let zk = self.zk.for_recipe(&self.path, AclRule::Claims);
         zk.with_markers_down_to(&self.claims_path())
     }
 
@@ -260,7 +211,7 @@ impl QueueShard {
 
         let children = zk.children(self.items_path()).optional().await?;
         let names = children.iter().flat_map(|children| &children.names);
-        let format = self.queue.options.format;
+        let format = self.options.format;
         Ok(names.filter_map(|name| format.parse(name)).count())
     }
 
@@ -276,9 +227,9 @@ impl QueueShard {
         // An acknowledgement deletes the item, its claim and a marker. The overhead covers the
         // encoding and the name of the marker.
         const ITEM_OVERHEAD_BYTES: usize = 128;
-        let root = self.queue.zk.root().len();
+        let root = self.zk.root().len();
         let claims = self.claims_path().len();
-        let markers = self.queue.zk.marker_directory().len().max(claims);
+        let markers = self.zk.marker_directory().len().max(claims);
         let directories = 3 * root + markers + self.items_path().len() + claims;
         let item_bytes = directories + 2 * name_bytes + ITEM_OVERHEAD_BYTES;
         usize::max(BATCH_BYTES_MAX / item_bytes, 1)

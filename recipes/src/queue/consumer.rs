@@ -1,24 +1,20 @@
-//! How a consumer finds its next items among the shards of a queue.
+//! How a consumer finds its next items.
 //!
 //! Each watching consumer receives two events for each item. So a consumer watches as little as it
 //! can without missing an item:
 //!
 //! | The consumer | watches |
 //! |---|---|
-//! | is idle | all shards |
-//! | is busy, and chooses its items | only its current shard |
+//! | is idle | the items |
+//! | is busy, and chooses its items | the items |
 //! | is busy, and lets the server choose (a *take*) | nothing |
 //! | has lost the race for the last item | nothing until it is first in a line |
-//!
-//! A busy consumer moves on to the next shard from time to time, so that no shard is neglected.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, select_all, try_join_all};
+use futures::future::BoxFuture;
 use futures::{Stream, StreamExt, stream};
-use rand::RngExt;
 use tokio::sync::oneshot;
 use tokio::task::JoinError;
 use tokio_util::task::AbortOnDropHandle;
@@ -26,22 +22,18 @@ use zk_client::{ErrorKind, Outcome};
 use zk_proto::OpCode;
 
 use super::item_node::ItemDecoder;
-use super::shard::{QueueShard, Shards};
+use super::state::QueueState;
 use super::unclaimed_items::UnclaimedItems;
 use crate::core::arguments::invalid_argument;
 use crate::core::attempts::{RetryExt, TaskBackoff};
 use crate::error::{Error, Result, is_write_conflict};
 use crate::layout::Rank;
-use crate::simulation::rng;
 
 /// The most items that a consumer takes at once.
 const BATCH_ITEMS_MAX: usize = 1000;
 
-/// After this number of items without a wait, a consumer stops watching the other shards.
+/// After this number of items without a wait, a consumer that can take stops watching.
 const ITEMS_BEFORE_UNWATCH: usize = 100;
-
-/// After this number of items without a wait, a consumer switches to the next shard.
-const ITEMS_BEFORE_ROTATION: usize = 200;
 
 /// How long the first consumer of the line stays first after it has seen an item. If nobody
 /// polls this consumer, the next one gets the item after this time.
@@ -49,7 +41,7 @@ const TAKE_ATTEMPT_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// One attempt to take a batch of at most this size. The result can be empty.
 type TakeAttempt<T, B> =
-    for<'a> fn(&'a mut ShardCursor, ItemDecoder<T>, usize) -> BoxFuture<'a, Result<Vec<B>>>;
+    for<'a> fn(&'a mut Consumer, ItemDecoder<T>, usize) -> BoxFuture<'a, Result<Vec<B>>>;
 
 /// The items for the next attempt of a consumer.
 pub(super) struct ItemChoice {
@@ -59,53 +51,37 @@ pub(super) struct ItemChoice {
     pub(super) names: Vec<String>,
 }
 
-/// The shard from which one consumer takes items, and the shards that follow.
-pub(super) struct ShardCursor {
-    all: Shards,
-    current: WatchedShard,
-    others: VecDeque<WatchedShard>,
-    /// The number of items that the current shard had ready without a wait.
+/// Finds the items for one stream.
+pub(super) struct Consumer {
+    queue: Arc<QueueState>,
+    /// `None` while the consumer does not watch.
+    items: Option<UnclaimedItems>,
+    /// The number of items that the queue had ready without a wait.
     consecutive_items: usize,
     /// Whether the server may choose the items.
     may_take: bool,
     /// Whether the last attempt got items without their names.
     is_taking: bool,
-    /// The number of shards at which to look for items before the consumer begins to watch.
-    looks_left: usize,
+    /// Whether to look for items before the consumer begins to watch.
+    should_look: bool,
     /// Whether another consumer was faster in the last attempt.
     has_lost_race: bool,
     /// The task that holds this consumer's position in the line.
     waiting_line_task: Option<AbortOnDropHandle<()>>,
 }
 
-struct WatchedShard {
-    shard: Arc<QueueShard>,
-    /// `None` while the shard is not watched.
-    items: Option<UnclaimedItems>,
-}
-
-impl ShardCursor {
-    /// Begins with a random shard.
-    pub(super) fn new(all: &Shards, may_take: bool) -> Self {
-        let shard = |shard: &Arc<QueueShard>| WatchedShard {
-            shard: Arc::clone(shard),
+impl Consumer {
+    pub(super) fn new(queue: &Arc<QueueState>, may_take: bool) -> Self {
+        Self {
+            queue: Arc::clone(queue),
             items: None,
-        };
-        let mut cursor = Self {
-            all: all.clone(),
-            current: shard(&all.own),
-            others: all.others.iter().map(shard).collect(),
             consecutive_items: 0,
             may_take,
             is_taking: false,
-            looks_left: all.others.len() + 1,
+            should_look: true,
             has_lost_race: false,
             waiting_line_task: None,
-        };
-        for _ in 0..rng().random_range(0..=all.others.len()) {
-            cursor.rotate_to_next_shard();
         }
-        cursor
     }
 
     /// Repeats `take`, after an error with a pause. The stream ends when no attempt can succeed.
@@ -115,17 +91,19 @@ impl ShardCursor {
         count: usize,
         take: TakeAttempt<T, B>,
     ) -> impl Stream<Item = Result<Vec<B>>> {
-        let queue = &self.all.own.queue;
+        let queue = &self.queue;
         let backoff = TaskBackoff::new(&queue.zk, &queue.path);
         stream::unfold((self, decode, backoff, None), move |state| async move {
-            let (mut cursor, decode, mut backoff, last_error) = state;
+            let (mut consumer, decode, mut backoff, last_error) = state;
             if let Some(error) = last_error.filter(needs_pause) {
                 // The application has received the error that ends the stream.
                 backoff.pause(error).await.ok()?;
             }
-            let batch = cursor.next_batch(&decode, count, take, &mut backoff).await;
+            let batch = consumer
+                .next_batch(&decode, count, take, &mut backoff)
+                .await;
             let error = batch.as_ref().err().cloned();
-            Some((batch, (cursor, decode, backoff, error)))
+            Some((batch, (consumer, decode, backoff, error)))
         })
         .fuse()
     }
@@ -138,7 +116,7 @@ impl ShardCursor {
         take: TakeAttempt<T, B>,
         backoff: &mut TaskBackoff,
     ) -> Result<Vec<B>> {
-        let queue = &self.all.own.queue;
+        let queue = &self.queue;
         queue.options.check(&queue.path)?;
         if count == 0 {
             return Err(invalid_argument("count", count, "more than zero"));
@@ -158,7 +136,7 @@ impl ShardCursor {
         }
     }
 
-    /// Waits until the current shard probably has items.
+    /// Waits until the queue probably has items.
     pub(super) async fn wait_for_items(&mut self, count: usize) -> Result<ItemChoice> {
         let has_unlisted_items = self.find_unlisted_items().await?;
         let names = if has_unlisted_items {
@@ -168,7 +146,7 @@ impl ShardCursor {
         };
 
         // The server knows only the order of arrival.
-        let format = self.current_shard().queue.options.format;
+        let format = self.queue().options.format;
         let mut keys = names.iter().filter_map(|name| format.parse(name));
         let has_ranks = keys.any(|key| key.rank != Rank::Arrival);
         let prefix_for_take = self.prefix_for_take().filter(|_| !has_ranks);
@@ -178,10 +156,9 @@ impl ShardCursor {
         })
     }
 
-    /// Moves to a shard that probably has an item for a take, and returns whether there is one.
-    /// This lists nothing.
+    /// Whether the queue probably has an item for a take. This lists nothing.
     async fn find_unlisted_items(&mut self) -> Result<bool> {
-        if self.current.items.is_some() || self.prefix_for_take().is_none() {
+        if self.items.is_some() || self.prefix_for_take().is_none() {
             return Ok(false);
         }
         if self.is_taking {
@@ -189,70 +166,42 @@ impl ShardCursor {
             return Ok(true);
         }
 
-        while self.looks_left > 0 {
-            self.looks_left -= 1;
-            let shard = self.current_shard();
-            let zk = shard.queue.zk.until_answered();
-            let stat = zk.exists(shard.items_path()).await?;
-            if stat.is_some_and(|stat| stat.num_children > 0) {
-                return Ok(true);
-            }
-            self.rotate_to_next_shard();
+        if !self.should_look {
+            return Ok(false);
         }
-        Ok(false)
+        self.should_look = false;
+        let zk = self.queue.zk.until_answered();
+        let stat = zk.exists(self.queue.items_path()).await?;
+        Ok(stat.is_some_and(|stat| stat.num_children > 0))
     }
 
     /// Records that the server has chosen items for this consumer.
     pub(super) fn on_taken(&mut self, count: usize) {
         self.has_lost_race = false;
         self.waiting_line_task = None;
-        if self.current.items.is_none() {
+        if self.items.is_none() {
             self.consecutive_items += count;
         } else if self.consecutive_items < ITEMS_BEFORE_UNWATCH {
             // The queue may be empty again soon, and a new watch would cost a list.
             return;
         }
 
-        self.unwatch_all_shards();
+        self.items = None;
         self.is_taking = true;
-        self.looks_left = self.others.len() + 1;
-        if self.consecutive_items >= ITEMS_BEFORE_ROTATION {
-            self.rotate_to_next_shard();
-        }
+        self.should_look = true;
     }
 
     fn prefix_for_take(&self) -> Option<String> {
-        self.current_shard()
-            .prefix_for_take()
-            .filter(|_| self.may_take)
+        self.queue().prefix_for_take().filter(|_| self.may_take)
     }
 
-    fn unwatch_all_shards(&mut self) {
-        self.current.items = None;
-        self.unwatch_other_shards();
-    }
-
-    fn unwatch_other_shards(&mut self) {
-        for other in &mut self.others {
-            other.items = None;
-        }
-    }
-
-    /// Waits for items that are due and returns at most `count` names. Their shard becomes the
-    /// current shard.
+    /// Waits for items that are due and returns at most `count` names.
     async fn next_due_items(&mut self, count: usize) -> Result<Vec<String>> {
-        if self.consecutive_items >= ITEMS_BEFORE_ROTATION {
-            self.rotate_to_next_shard();
-        }
-
-        let items = self.current.items().await?;
+        let items = self.items().await?;
         let due_names = items.choose_due_items(count).await?;
         if let Some(names) = due_names {
-            let names = self.current_shard().limit_batch(names);
+            let names = self.queue().limit_batch(names);
             self.consecutive_items += names.len();
-            if self.consecutive_items >= ITEMS_BEFORE_UNWATCH {
-                self.unwatch_other_shards();
-            }
             return Ok(names);
         }
 
@@ -260,8 +209,8 @@ impl ShardCursor {
         if self.has_lost_race {
             self.wait_in_line().await?;
         }
-        let names = self.watch_all_shards(count).await?;
-        Ok(self.current_shard().limit_batch(names))
+        let names = self.watch_items(count).await?;
+        Ok(self.queue().limit_batch(names))
     }
 
     /// Records the items that this consumer chose but did not get, and leaves the line.
@@ -275,7 +224,7 @@ impl ShardCursor {
         self.has_lost_race = is_item_gone || has_conflict;
         self.waiting_line_task = None;
 
-        let items = self.current.items().await?;
+        let items = self.items().await?;
         items.adjust_choice_window(self.has_lost_race);
         for (name, error) in errors {
             items.on_item_error(name, error).await?;
@@ -286,13 +235,13 @@ impl ShardCursor {
     /// Waits in the line, and then until an item is due. A task does this, because a consumer that
     /// nobody polls would otherwise delay the others.
     async fn wait_in_line(&mut self) -> Result<()> {
-        self.unwatch_all_shards();
-        let mut cursor = Self::new(&self.all, self.may_take);
+        self.items = None;
+        let mut consumer = Self::new(&self.queue, self.may_take);
         let (sender, receiver) = oneshot::channel();
         let waiting_line_task = AbortOnDropHandle::new(tokio::spawn(async move {
-            let _first_position = cursor.all.own.queue.wait_in_line("idle").await;
-            let due = cursor.watch_all_shards(1).await;
-            let sent = sender.send(due.map(|_| cursor));
+            let _first_position = consumer.queue.wait_in_line("idle").await;
+            let due = consumer.watch_items(1).await;
+            let sent = sender.send(due.map(|_| consumer));
             if sent.is_ok() {
                 tokio::time::sleep(TAKE_ATTEMPT_TIME_MAX).await;
             }
@@ -304,48 +253,20 @@ impl ShardCursor {
         Ok(())
     }
 
-    /// Waits until any shard has an item that is due.
-    async fn watch_all_shards(&mut self, count: usize) -> Result<Vec<String>> {
-        // Open the other shards before the wait. Otherwise each arriving item would interrupt this
-        // work.
-        try_join_all(self.others.iter_mut().map(WatchedShard::items)).await?;
-        let shards = std::iter::once(&mut self.current).chain(&mut self.others);
-        let waits = shards.map(|shard| Box::pin(shard.next_due_items(count)));
-        let (names, index, _) = select_all(waits).await;
-
-        let other = index
-            .checked_sub(1)
-            .and_then(|index| self.others.get_mut(index));
-        if let Some(other) = other {
-            std::mem::swap(&mut self.current, other);
-        }
-        names
+    pub(super) fn queue(&self) -> &Arc<QueueState> {
+        &self.queue
     }
 
-    fn rotate_to_next_shard(&mut self) {
-        self.consecutive_items = 0;
-        if let Some(next) = self.others.pop_front() {
-            let last = std::mem::replace(&mut self.current, next);
-            self.others.push_back(last);
-        }
-    }
-
-    pub(super) fn current_shard(&self) -> &Arc<QueueShard> {
-        &self.current.shard
-    }
-}
-
-impl WatchedShard {
-    /// Begins to watch the shard, unless it is watched already.
+    /// Begins to watch the queue, unless it is watched already.
     async fn items(&mut self) -> Result<&mut UnclaimedItems> {
         let items = match self.items.take() {
             Some(items) => items,
-            None => UnclaimedItems::open(&self.shard).await?,
+            None => UnclaimedItems::open(&self.queue).await?,
         };
         Ok(self.items.insert(items))
     }
 
-    async fn next_due_items(&mut self, count: usize) -> Result<Vec<String>> {
+    async fn watch_items(&mut self, count: usize) -> Result<Vec<String>> {
         self.items().await?.next_due_items(count).await
     }
 }
