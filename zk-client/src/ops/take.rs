@@ -140,13 +140,16 @@ impl Take {
     }
 
     async fn run(self) -> Result<TakenChildren> {
-        let mut taken = self.in_one_request().await?;
         loop {
+            // The reason for a refusal can pass, and a listed child loses against other takes.
+            let mut taken = self.in_one_request().await?;
+            if taken.is_none() {
+                let names = self.list_oldest().await?;
+                taken = self.take_listed(names).await?;
+            }
             if let Some(children) = taken {
                 return Ok(children);
             }
-            let names = self.list_oldest().await?;
-            taken = self.take_listed(names).await?;
         }
     }
 
