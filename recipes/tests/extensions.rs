@@ -116,7 +116,7 @@ async fn count_hand_over_bytes<G>(
 }
 
 /// The length of a request, reply or event, without its header.
-fn body_bytes(frame: &Frame) -> usize {
+pub(crate) fn body_bytes(frame: &Frame) -> usize {
     let mut bytes = Vec::new();
     match &frame.content {
         FrameContent::Request { request, .. } => request.encode(&mut bytes),

@@ -11,6 +11,7 @@ mod ensemble;
 mod extensions;
 mod group;
 mod guards;
+mod idle_consumers;
 mod latch;
 mod load;
 mod locks;

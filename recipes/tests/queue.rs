@@ -486,7 +486,8 @@ async fn idle_consumer(client: &ProxiedClient, position: i32) -> Items {
 #[tokio::test]
 async fn an_item_wakes_only_a_few_of_many_idle_consumers() {
     use_test_runtime();
-    const CONSUMERS: usize = 12;
+    // In a line of up to 16 consumers, all are standbys.
+    const CONSUMERS: usize = 64;
     const ITEMS: usize = 20;
     let (server, zk) = start_with_client().await;
     let clients = (0..CONSUMERS).map(|_| ProxiedClient::connect(&server));

@@ -1,26 +1,37 @@
 //! How a consumer finds its next items.
 //!
-//! Each watching consumer receives two events for each item. So a consumer watches as little as it
-//! can without missing an item:
+//! ```text
+//!    start
+//!      │     the queue has children
+//!      ▼     and the server may choose
+//!   Checking ─────────────────────────► Taking ◄──┐ the take
+//!    ▲   │                               │ ▲ └────┘ gets items
+//!    │   │ otherwise    the take is empty│ │
+//!    │   ▼                               │ │ 100 items without a wait,
+//!    │  Listing ◄────────────────────────┘ │ or many claims
+//!    │   └───────────► Watching ───────────┘
+//!    │                   │  ▲
+//!    │   no item is due, │  │ woken with
+//!    │   and the consumer│  │ its list
+//!    │   is not needed   ▼  │
+//!    └────────────────── InLine
+//!     woken without a list
+//! ```
 //!
-//! | The consumer | watches |
-//! |---|---|
-//! | is idle | the items |
-//! | is busy, and chooses its items | the items |
-//! | is busy, and lets the server choose (a *take*) | nothing |
-//! | has lost the race for the last item | nothing until it is first in a line |
+//! A watching consumer receives events for each item. So a consumer that is not needed waits in a
+//! line (`idle_line.rs`). That is a consumer that finds no item at its start or after `Taking`,
+//! or that has missed several items in a row. The consumer that got the last item tries first. So
+//! the same few consumers do the work and keep their lists, and the line does not move.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{Stream, StreamExt, stream};
-use tokio::sync::oneshot;
 use tokio::task::JoinError;
-use tokio_util::task::AbortOnDropHandle;
 use zk_client::{ErrorKind, Outcome};
 use zk_proto::OpCode;
 
+use super::idle_line::wait_in_idle_line;
 use super::item_node::ItemDecoder;
 use super::state::QueueState;
 use super::unclaimed_items::UnclaimedItems;
@@ -35,53 +46,71 @@ const BATCH_ITEMS_MAX: usize = 1000;
 /// After this number of items without a wait, a consumer that can take stops watching.
 const ITEMS_BEFORE_UNWATCH: usize = 100;
 
-/// How long the first consumer of the line stays first after it has seen an item. If nobody
-/// polls this consumer, the next one gets the item after this time.
-const TAKE_ATTEMPT_TIME_MAX: Duration = Duration::from_millis(100);
+/// A consumer with a short list joins the line after it has missed this many items in a row.
+const MISSES_BEFORE_LINE: usize = 3;
+
+/// A missed item costs about as many bytes as this number of names in a list. A consumer gives up
+/// its list only when the misses have cost as much as another list.
+const NAMES_PER_MISS: usize = 32;
+
+/// With more claims, many consumers work at once, and each would receive the events of all others.
+/// A consumer that can take then watches neither during its work nor afterwards.
+const WATCHED_CLAIMS_MAX: usize = 16;
 
 /// One attempt to take a batch of at most this size. The result can be empty.
 type TakeAttempt<T, B> =
     for<'a> fn(&'a mut Consumer, ItemDecoder<T>, usize) -> BoxFuture<'a, Result<Vec<B>>>;
 
 /// The items for the next attempt of a consumer.
-pub(super) struct ItemChoice {
-    /// The prefix of the names, if the server may choose among the items.
-    pub(super) prefix_for_take: Option<String>,
-    /// The consumer's own choice. It is empty if the consumer has not listed the items.
-    pub(super) names: Vec<String>,
+pub(super) enum ItemChoice {
+    /// The server chooses among the names with this prefix.
+    Take(String),
+    /// The consumer's own choice.
+    Names(Vec<String>),
 }
 
 /// Finds the items for one stream.
 pub(super) struct Consumer {
     queue: Arc<QueueState>,
-    /// `None` while the consumer does not watch.
-    items: Option<UnclaimedItems>,
-    /// The number of items that the queue had ready without a wait.
-    consecutive_items: usize,
     /// Whether the server may choose the items.
     may_take: bool,
-    /// Whether the last attempt got items without their names.
-    is_taking: bool,
-    /// Whether to look for items before the consumer begins to watch.
-    should_look: bool,
-    /// Whether another consumer was faster in the last attempt.
-    has_lost_race: bool,
-    /// The task that holds this consumer's position in the line.
-    waiting_line_task: Option<AbortOnDropHandle<()>>,
+    state: ConsumerState,
+    /// The number of items that the queue had ready without a wait.
+    consecutive_items: usize,
+    /// How often in a row other consumers were faster. With `None`, the consumer joins the line as
+    /// soon as no item is due.
+    misses: Option<usize>,
+    /// Whether the last attempt was a take without items. The server may lack or refuse takes.
+    has_take_failed: bool,
+}
+
+enum ConsumerState {
+    /// Reads the number of children, because a take from an empty queue is a useless write.
+    Checking,
+    /// Lets the server choose the items, and watches nothing.
+    Taking,
+    /// Lists the items and the claims.
+    Listing,
+    /// Follows the events, and competes for the items that are due.
+    Watching(Box<UnclaimedItems>),
+    /// Waits until the other consumers leave items.
+    InLine(Box<UnclaimedItems>),
 }
 
 impl Consumer {
     pub(super) fn new(queue: &Arc<QueueState>, may_take: bool) -> Self {
         Self {
             queue: Arc::clone(queue),
-            items: None,
-            consecutive_items: 0,
             may_take,
-            is_taking: false,
-            should_look: true,
-            has_lost_race: false,
-            waiting_line_task: None,
+            state: ConsumerState::Checking,
+            consecutive_items: 0,
+            misses: None,
+            has_take_failed: false,
         }
+    }
+
+    pub(super) const fn queue(&self) -> &Arc<QueueState> {
+        &self.queue
     }
 
     /// Repeats `take`, after an error with a pause. The stream ends when no attempt can succeed.
@@ -136,138 +165,152 @@ impl Consumer {
         }
     }
 
-    /// Waits until the queue probably has items.
+    /// Changes the state until the queue probably has items for this consumer.
     pub(super) async fn wait_for_items(&mut self, count: usize) -> Result<ItemChoice> {
-        let has_unlisted_items = self.find_unlisted_items().await?;
-        let names = if has_unlisted_items {
-            Vec::new()
-        } else {
-            self.next_due_items(count).await?
-        };
-
-        // The server knows only the order of arrival.
-        let format = self.queue().options.format;
-        let mut keys = names.iter().filter_map(|name| format.parse(name));
-        let has_ranks = keys.any(|key| key.rank != Rank::Arrival);
-        let prefix_for_take = self.prefix_for_take().filter(|_| !has_ranks);
-        Ok(ItemChoice {
-            prefix_for_take,
-            names,
-        })
-    }
-
-    /// Whether the queue probably has an item for a take. This lists nothing.
-    async fn find_unlisted_items(&mut self) -> Result<bool> {
-        if self.items.is_some() || self.prefix_for_take().is_none() {
-            return Ok(false);
+        use ConsumerState::{Checking, InLine, Listing, Taking, Watching};
+        loop {
+            // After an error, the consumer begins again.
+            let state = std::mem::replace(&mut self.state, Checking);
+            self.state = match state {
+                Checking if self.prefix_for_take().is_none() => Listing,
+                Checking => {
+                    if self.has_children().await? {
+                        Taking
+                    } else {
+                        Listing
+                    }
+                }
+                Taking => match self.prefix_for_take() {
+                    Some(prefix) => {
+                        self.state = Taking;
+                        return Ok(ItemChoice::Take(prefix));
+                    }
+                    None => Listing,
+                },
+                Listing => Watching(Box::new(UnclaimedItems::open(&self.queue).await?)),
+                Watching(mut items) => match self.watch_items(&mut items, count).await? {
+                    Some(names) => {
+                        self.state = Watching(items);
+                        return Ok(self.to_choice(names));
+                    }
+                    None => InLine(items),
+                },
+                InLine(items) => {
+                    self.misses = Some(0);
+                    match wait_in_idle_line(&self.queue, *items, count).await? {
+                        Some(items) => Watching(Box::new(items)),
+                        None => Checking,
+                    }
+                }
+            };
         }
-        if self.is_taking {
-            self.is_taking = false;
-            return Ok(true);
-        }
-
-        if !self.should_look {
-            return Ok(false);
-        }
-        self.should_look = false;
-        let zk = self.queue.zk.until_answered();
-        let stat = zk.exists(self.queue.items_path()).await?;
-        Ok(stat.is_some_and(|stat| stat.num_children > 0))
     }
 
     /// Records that the server has chosen items for this consumer.
-    pub(super) fn on_taken(&mut self, count: usize) {
-        self.has_lost_race = false;
-        self.waiting_line_task = None;
-        if self.items.is_none() {
-            self.consecutive_items += count;
-        } else if self.consecutive_items < ITEMS_BEFORE_UNWATCH {
+    pub(super) fn on_taken(&mut self) {
+        if let ConsumerState::Watching(items) = &mut self.state {
             // The queue may be empty again soon, and a new watch would cost a list.
-            return;
+            let claims = items.count_claims();
+            if self.consecutive_items < ITEMS_BEFORE_UNWATCH && claims <= WATCHED_CLAIMS_MAX {
+                self.misses = Some(0);
+                return;
+            }
         }
-
-        self.items = None;
-        self.is_taking = true;
-        self.should_look = true;
+        self.state = ConsumerState::Taking;
+        self.misses = None;
     }
 
-    fn prefix_for_take(&self) -> Option<String> {
-        self.queue().prefix_for_take().filter(|_| self.may_take)
+    /// Records that the server has found no item, or cannot choose.
+    pub(super) fn on_empty_take(&mut self) {
+        match self.state {
+            ConsumerState::Watching(_) => self.has_take_failed = true,
+            _ => self.state = ConsumerState::Listing,
+        }
     }
 
-    /// Waits for items that are due and returns at most `count` names.
-    async fn next_due_items(&mut self, count: usize) -> Result<Vec<String>> {
-        let items = self.items().await?;
-        let due_names = items.choose_due_items(count).await?;
-        if let Some(names) = due_names {
-            let names = self.queue().limit_batch(names);
-            self.consecutive_items += names.len();
-            return Ok(names);
-        }
-
-        self.consecutive_items = 0;
-        if self.has_lost_race {
-            self.wait_in_line().await?;
-        }
-        let names = self.watch_items(count).await?;
-        Ok(self.queue().limit_batch(names))
-    }
-
-    /// Records the items that this consumer chose but did not get, and leaves the line.
+    /// Records the items that this consumer chose but did not get.
     /// `is_item_gone` means that an item has disappeared after the consumer had read it.
     pub(super) async fn on_named_attempt(
         &mut self,
         errors: &[(String, zk_client::Error)],
         is_item_gone: bool,
     ) -> Result<()> {
+        self.has_take_failed = false;
         let has_conflict = errors.iter().any(|(_, error)| is_write_conflict(error));
-        self.has_lost_race = is_item_gone || has_conflict;
-        self.waiting_line_task = None;
+        let has_lost_race = is_item_gone || has_conflict;
+        if has_lost_race {
+            self.count_miss();
+        } else {
+            self.misses = Some(0);
+        }
 
-        let items = self.items().await?;
-        items.adjust_choice_window(self.has_lost_race);
+        let mut items = match std::mem::replace(&mut self.state, ConsumerState::Checking) {
+            ConsumerState::Watching(items) => items,
+            _ => Box::new(UnclaimedItems::open(&self.queue).await?),
+        };
+        items.adjust_choice_window(has_lost_race);
         for (name, error) in errors {
             items.on_item_error(name, error).await?;
         }
+        self.state = ConsumerState::Watching(items);
         Ok(())
     }
 
-    /// Waits in the line, and then until an item is due. A task does this, because a consumer that
-    /// nobody polls would otherwise delay the others.
-    async fn wait_in_line(&mut self) -> Result<()> {
-        self.items = None;
-        let mut consumer = Self::new(&self.queue, self.may_take);
-        let (sender, receiver) = oneshot::channel();
-        let waiting_line_task = AbortOnDropHandle::new(tokio::spawn(async move {
-            let _first_position = consumer.queue.wait_in_line("idle").await;
-            let due = consumer.watch_items(1).await;
-            let sent = sender.send(due.map(|_| consumer));
-            if sent.is_ok() {
-                tokio::time::sleep(TAKE_ATTEMPT_TIME_MAX).await;
+    /// Waits for at most `count` items that are due. Returns `None` if this consumer is not needed.
+    async fn watch_items(
+        &mut self,
+        items: &mut UnclaimedItems,
+        count: usize,
+    ) -> Result<Option<Vec<String>>> {
+        loop {
+            if let Some(names) = items.choose_due_items(count).await? {
+                let names = self.queue.limit_batch(names);
+                self.consecutive_items += names.len();
+                return Ok(Some(names));
             }
-        }));
+            self.consecutive_items = 0;
+            if self.has_take_failed {
+                self.has_take_failed = false;
+                self.count_miss();
+            }
+            let misses_max = MISSES_BEFORE_LINE + items.name_count() / NAMES_PER_MISS;
+            if self.misses.is_none_or(|misses| misses >= misses_max) {
+                return Ok(None);
+            }
 
-        // The consumer continues with the watches of the task.
-        *self = receiver.await.map_err(|_| Error::Stopped)??;
-        self.waiting_line_task = Some(waiting_line_task);
-        Ok(())
+            // After a miss, the consumer lets the winner go first, but still precedes the line.
+            let head_start = items.head_start() / 2;
+            items.wait_until_due().await?;
+            if self.misses != Some(0) && items.count_due_after(head_start).await? == 0 {
+                self.count_miss();
+            }
+        }
     }
 
-    pub(super) fn queue(&self) -> &Arc<QueueState> {
-        &self.queue
+    fn count_miss(&mut self) {
+        self.misses = self.misses.map(|misses| misses + 1);
     }
 
-    /// Begins to watch the queue, unless it is watched already.
-    async fn items(&mut self) -> Result<&mut UnclaimedItems> {
-        let items = match self.items.take() {
-            Some(items) => items,
-            None => UnclaimedItems::open(&self.queue).await?,
-        };
-        Ok(self.items.insert(items))
+    async fn has_children(&self) -> Result<bool> {
+        let zk = self.queue.zk.until_answered();
+        let stat = zk.exists(self.queue.items_path()).await?;
+        Ok(stat.is_some_and(|stat| stat.num_children > 0))
     }
 
-    async fn watch_items(&mut self, count: usize) -> Result<Vec<String>> {
-        self.items().await?.next_due_items(count).await
+    /// Uses the names only once after each failed take, because they lose against other takes.
+    fn to_choice(&self, names: Vec<String>) -> ItemChoice {
+        // The server knows only the order of arrival.
+        let format = self.queue.options.format;
+        let mut keys = names.iter().filter_map(|name| format.parse(name));
+        let has_ranks = keys.any(|key| key.rank != Rank::Arrival);
+        match self.prefix_for_take() {
+            Some(prefix) if !has_ranks && !self.has_take_failed => ItemChoice::Take(prefix),
+            _ => ItemChoice::Names(names),
+        }
+    }
+
+    fn prefix_for_take(&self) -> Option<String> {
+        self.queue.prefix_for_take().filter(|_| self.may_take)
     }
 }
 

@@ -109,13 +109,15 @@ async fn claim_batch<T: Send + 'static>(
     // A task makes the claims, so that their time limits begin even if nobody polls the stream. It
     // outlives the stream, so that it can release what the server has chosen.
     let queue = Arc::clone(consumer.queue());
-    let has_names = !choice.names.is_empty();
+    let has_names = matches!(choice, ItemChoice::Names(_));
     let task = tokio::spawn(queue.claim_items(session, choice, count, decode));
     let attempt = task.await.map_err(on_task_failure)??;
     if attempt.is_taken && attempt.errors.is_empty() {
-        consumer.on_taken(attempt.deliveries.len());
+        consumer.on_taken();
     } else if attempt.is_taken || has_names {
         consumer.on_named_attempt(&attempt.errors, false).await?;
+    } else {
+        consumer.on_empty_take();
     }
 
     let mut batch = Vec::new();
@@ -145,7 +147,7 @@ enum ClaimError {
 }
 
 impl QueueState {
-    /// Claims the items that the server chooses, or else those that the consumer has chosen.
+    /// Claims the items that the server chooses, or those that the consumer has chosen.
     async fn claim_items<T>(
         self: Arc<Self>,
         session: SessionRef,
@@ -153,19 +155,15 @@ impl QueueState {
         count: usize,
         decode: ItemDecoder<T>,
     ) -> Result<ClaimAttempt<T>> {
-        let taken = match choice.prefix_for_take {
-            Some(prefix) => self.take_claims(&session, prefix, count).await?,
-            None => Vec::new(),
+        let (names, taken) = match choice {
+            ItemChoice::Take(prefix) => {
+                let taken = self.take_claims(&session, prefix, count).await?;
+                let names = taken.iter().map(|claim| claim.created().name().to_owned());
+                (names.collect(), taken)
+            }
+            ItemChoice::Names(names) => (names, Vec::new()),
         };
         let is_taken = !taken.is_empty();
-        let names = if is_taken {
-            taken
-                .iter()
-                .map(|claim| claim.created().name().to_owned())
-                .collect()
-        } else {
-            choice.names
-        };
 
         let mut taken = taken.into_iter();
         let mut claims = Vec::new();

@@ -15,7 +15,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tracing::warn;
 use zk_client::{Acl, ErrorKind, Handle, Outcome, Zxid};
 
-use super::consumer::Consumer;
+use super::consumer::{Consumer, ItemChoice};
 use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
 use super::removal_task::{RevocableItems, run_removal};
 use super::state::QueueState;
@@ -87,21 +87,18 @@ async fn remove_batch<T: Send + 'static>(
     decode: ItemDecoder<T>,
     count: usize,
 ) -> Result<Vec<RevocableItems<RemovedNode<T>>>> {
-    let choice = consumer.wait_for_items(count).await?;
-    if let Some(prefix) = choice.prefix_for_take {
-        let queue = Arc::clone(consumer.queue());
-        let take = queue.take(prefix, Arc::clone(&decode), count);
-        let taken = run_removal(&consumer.queue().zk, take).await?;
-        if !taken.is_empty() {
-            consumer.on_taken(taken.len());
-            return Ok(taken);
-        }
+    let prefix = match consumer.wait_for_items(count).await? {
+        ItemChoice::Take(prefix) => prefix,
+        ItemChoice::Names(names) => return remove_named_items(consumer, decode, names).await,
+    };
+    let take = Arc::clone(consumer.queue()).take(prefix, decode, count);
+    let taken = run_removal(&consumer.queue().zk, take).await?;
+    if taken.is_empty() {
+        consumer.on_empty_take();
+    } else {
+        consumer.on_taken();
     }
-
-    if choice.names.is_empty() {
-        return Ok(Vec::new());
-    }
-    remove_named_items(consumer, decode, choice.names).await
+    Ok(taken)
 }
 
 /// Reads the znodes with these names, and deletes the readable ones together.

@@ -18,6 +18,7 @@
 mod consumer;
 mod dead_items;
 mod delivery;
+mod idle_line;
 mod into_item;
 mod item_node;
 mod items;
@@ -79,10 +80,9 @@ options! {
         /// Sets the number of items at which producers wait. Only producers that are not clones
         /// of each other can exceed it, if they count at the same time. Default: no limit.
         items_max(u32): Option<u32> = None;
-        /// Sets how long an idle consumer, or a producer of a full queue, waits in line while only
-        /// the first client watches the items. After that, it watches them itself. A longer time
-        /// wakes fewer clients for a rare item. But a first client that is killed or paused can
-        /// delay the others for that long. Default: `2s`.
+        /// Sets how long a killed or paused client can delay the others in a line. Idle consumers
+        /// all wake when items have been due for half of this time. A producer of a full queue
+        /// leaves its line after this time, and watches the items itself. Default: `2s`.
         line_wait_max(Duration): Duration = Duration::from_secs(2), as "humantime_serde";
     }
 }

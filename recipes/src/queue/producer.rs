@@ -76,7 +76,7 @@ impl QueueState {
             return Ok(());
         }
 
-        let _first_position = self.wait_in_line("full").await;
+        let _first_position = self.wait_in_producer_line().await;
         let zk = self.zk.until_answered();
         while !is_added {
             let has_room = || self.has_at_most(&zk, others_max);

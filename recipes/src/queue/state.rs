@@ -135,19 +135,15 @@ impl QueueState {
         Ok(())
     }
 
-    /// Waits for the first position in a line. Returns `None` after
+    /// Waits for the first position in the producers' line. Returns `None` after
     /// [`line_wait_max`](QueueOptions::line_wait_max) or an error, such as a full quota.
     ///
-    /// A line is a lock. Only its holder watches the items, so a change wakes one client instead of
-    /// all. A line only saves work: a client outside the line watches the items itself.
-    pub(super) async fn wait_in_line(&self, name: &str) -> Option<HeldNodes> {
-        let zk = self
-            .zk
-            .until_answered()
-            .for_recipe(&self.path, AclRule::Claims);
-        let name = format!("{name}{}", self.path.replace('/', "|"));
+    /// The line is a lock. Only its holder watches the items, so a change wakes one producer.
+    /// The line only saves work: a client outside the line watches the items itself.
+    pub(super) async fn wait_in_producer_line(&self) -> Option<HeldNodes> {
+        let zk = self.line_handle();
         let wait = async {
-            let path = child_path(self.locate_lines(&zk).await?, &name);
+            let path = self.locate_line(&zk, "full").await?;
             let line = LockQueue::new(&zk, path, LockOptions::default());
             line.acquire(LockKind::Lock).await
         };
@@ -158,6 +154,18 @@ impl QueueState {
                 None
             }
         }
+    }
+
+    pub(super) fn line_handle(&self) -> Handle {
+        self.zk
+            .until_answered()
+            .for_recipe(&self.path, AclRule::Claims)
+    }
+
+    /// Returns the directory of one of this queue's lines.
+    pub(super) async fn locate_line(&self, zk: &Handle, kind: &str) -> Result<String> {
+        let name = format!("{kind}{}", self.path.replace('/', "|"));
+        Ok(child_path(self.locate_lines(zk).await?, &name))
     }
 
     /// Returns the marker directory that the ACLs allow.

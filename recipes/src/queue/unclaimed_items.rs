@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use rand::seq::IteratorRandom;
 use tokio::task::coop::consume_budget;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tracing::warn;
 use zk_client::{ErrorKind, Handle, WatchEvent, WatchItem, WatchStream};
 use zk_proto::path::parent_of;
@@ -37,6 +37,10 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// How often a consumer that waits for a delayed item reads the time of day, which can jump.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The parts of [`UnclaimedItems::head_start`].
+const HEAD_START_MIN: Duration = Duration::from_millis(10);
+const HEAD_START_PER_NAME: Duration = Duration::from_micros(5);
 
 /// Sorts in the order of the queue.
 type ItemKeyAndName = (ItemKey, String);
@@ -139,9 +143,7 @@ impl WatchedChildren {
     /// Returns the names after all events that have already arrived.
     async fn refresh_names(&mut self) -> Result<&BTreeSet<ItemKeyAndName>> {
         loop {
-            while let Some(event) = self.events.next().now_or_never() {
-                self.on_event(event)?;
-            }
+            self.apply_events()?;
             if !self.is_outdated {
                 return Ok(&self.names);
             }
@@ -158,6 +160,13 @@ impl WatchedChildren {
             }
             self.is_outdated = false;
         }
+    }
+
+    fn apply_events(&mut self) -> Result<()> {
+        while let Some(event) = self.events.next().now_or_never() {
+            self.on_event(event)?;
+        }
+        Ok(())
     }
 
     async fn wait_for_event(&mut self) -> Result<()> {
@@ -199,18 +208,23 @@ pub(super) struct UnclaimedItems {
     /// The number of items among which this consumer chooses. If several consumers all chose the
     /// first item, most of them would fail.
     choice_window: usize,
+    /// Since when some item has been due without interruption.
+    due_since: Option<Instant>,
 }
 
 impl UnclaimedItems {
     pub(super) async fn open(queue: &Arc<QueueState>) -> Result<Self> {
         let zk = queue.zk.until_answered();
         let format = queue.options.format;
-        Ok(Self {
+        let mut items = Self {
             queue: Arc::clone(queue),
             items: WatchedChildren::start_watching(&zk, &queue.items_path(), format).await?,
             claims: WatchedChildren::start_watching(&zk, &queue.claims_path(), format).await?,
             choice_window: 1,
-        })
+            due_since: None,
+        };
+        items.refresh().await?;
+        Ok(items)
     }
 
     /// Returns the names of at most `count` neighboring items that are due, or `None` if no item is
@@ -219,10 +233,10 @@ impl UnclaimedItems {
     /// # Cancel safety
     /// Yes.
     pub(super) async fn choose_due_items(&mut self, count: usize) -> Result<Option<Vec<String>>> {
-        let claimed = self.claims.refresh_names().await?;
-        let items = self.items.refresh_names().await?;
+        self.refresh().await?;
+        let claimed = &self.claims.names;
+        let items = &self.items.names;
         let mut failed = self.queue.failed_items();
-        failed.pauses.retain(|item, _| items.contains(item));
 
         let now_ms = to_unix_ms(wall_clock_now());
         let mut fresh: Vec<_> = items
@@ -252,33 +266,110 @@ impl UnclaimedItems {
         Ok(Some(batch.iter().map(|(_, name)| name.clone()).collect()))
     }
 
-    /// Waits until an item is due, and then acts as [`choose_due_items`](Self::choose_due_items).
+    /// The number of names that another list would have.
+    pub(super) fn name_count(&self) -> usize {
+        self.items.names.len()
+    }
+
+    /// Counts the claims after the events that have already arrived. This sends no request.
+    pub(super) fn count_claims(&mut self) -> usize {
+        // The next wait finds the watch ended too.
+        let _ended = self.claims.apply_events();
+        self.claims.names.len()
+    }
+
+    /// How long the line leaves an item to the consumers outside it. When a consumer leaves the
+    /// line, another one lists the items. So the time grows with the cost of that list.
+    pub(super) fn head_start(&self) -> Duration {
+        let names = u32::try_from(self.name_count()).unwrap_or(u32::MAX);
+        let head_start = HEAD_START_MIN + HEAD_START_PER_NAME * names;
+        head_start.min(self.queue.options.line_wait_max / 8)
+    }
+
+    /// Waits until an item is due. Returns for how long items have been due.
     ///
     /// # Cancel safety
     /// Yes.
-    pub(super) async fn next_due_items(&mut self, count: usize) -> Result<Vec<String>> {
+    pub(super) async fn wait_until_due(&mut self) -> Result<Duration> {
         loop {
-            if let Some(names) = self.choose_due_items(count).await? {
-                return Ok(names);
+            self.refresh().await?;
+            if let Some(due_since) = self.due_since {
+                return Ok(now() - due_since);
             }
-            let wait = self.time_until_next_item();
-            let due = async {
-                match wait {
-                    Some(wait) => tokio::time::sleep(wait.min(CLOCK_CHECK_INTERVAL)).await,
-                    None => std::future::pending().await,
-                }
-            };
-            tokio::select! {
-                biased;
-                changed = self.items.wait_for_event() => changed?,
-                changed = self.claims.wait_for_event() => changed?,
-                due = wait_for_event(due) => if due.is_none() {
-                    // A changed ACL may have hidden the events.
-                    self.items.is_outdated = true;
-                    self.claims.is_outdated = true;
-                }
+            self.wait_for_change(self.time_until_next_item()).await?;
+        }
+    }
+
+    /// Leaves the items to other consumers for `time`, and counts those that are still due. Returns
+    /// zero as soon as no item is due.
+    ///
+    /// # Cancel safety
+    /// Yes.
+    pub(super) async fn count_due_after(&mut self, time: Duration) -> Result<usize> {
+        let waited = timeout(time, self.wait_until_none_due()).await;
+        if let Ok(result) = waited {
+            return result.map(|()| 0);
+        }
+        // The write of another consumer may still wait for a slow disk.
+        self.items.zk.sync(&self.items.path).await?;
+        self.refresh().await?;
+
+        let now_ms = to_unix_ms(wall_clock_now());
+        let pauses = &self.queue.failed_items().pauses;
+        let unclaimed = self.items.names.difference(&self.claims.names);
+        let due = unclaimed
+            .filter(|item| pauses.get(item).is_none_or(|pause| pause.end <= now()))
+            .take_while(|item| {
+                pauses.contains_key(item) || time_until_due(item.0, now_ms).is_zero()
+            });
+        Ok(due.count())
+    }
+
+    async fn wait_until_none_due(&mut self) -> Result<()> {
+        loop {
+            self.refresh().await?;
+            if self.due_since.is_none() {
+                return Ok(());
+            }
+            self.wait_for_change(None).await?;
+        }
+    }
+
+    /// Applies all events that have already arrived.
+    async fn refresh(&mut self) -> Result<()> {
+        self.claims.refresh_names().await?;
+        let items = self.items.refresh_names().await?;
+        self.queue
+            .failed_items()
+            .pauses
+            .retain(|item, _| items.contains(item));
+        if self.time_until_next_item() == Some(Duration::ZERO) {
+            self.due_since.get_or_insert_with(now);
+        } else {
+            self.due_since = None;
+        }
+        Ok(())
+    }
+
+    /// Waits for an event, but at most for `wait`.
+    async fn wait_for_change(&mut self, wait: Option<Duration>) -> Result<()> {
+        let due = async {
+            match wait {
+                Some(wait) => tokio::time::sleep(wait.min(CLOCK_CHECK_INTERVAL)).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            changed = self.items.wait_for_event() => changed?,
+            changed = self.claims.wait_for_event() => changed?,
+            due = wait_for_event(due) => if due.is_none() {
+                // A changed ACL may have hidden the events.
+                self.items.is_outdated = true;
+                self.claims.is_outdated = true;
             }
         }
+        Ok(())
     }
 
     /// The time until a pause ends or the first fresh item is due. `None` if no item is unclaimed.
