@@ -41,7 +41,7 @@ pub(super) async fn wait_in_idle_line(
     };
     let (turn_sender, turn) = oneshot::channel();
     let polled = CancellationToken::new();
-    let runtime = queue.zk.recipe_runtime();
+    let runtime = queue.zk.session_runtime();
     let task = AbortOnDropHandle::new(runtime.spawn(waiter.run(turn_sender, polled.clone())));
 
     // If the task fails, its result has the reason.
