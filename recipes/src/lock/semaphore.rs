@@ -304,6 +304,15 @@ impl Semaphore {
         if others > spare.min(LISTED_CONTENDERS_MAX) {
             return Ok(false);
         }
+
+        // Usually permits remain for the later contenders too, so the order needs no parsing.
+        let zk = waiter.node().session();
+        let names = list_children(zk, &self.queue.directory).await?;
+        let has_many = names.iter().any(|name| name.contains(MANY_PERMITS_PREFIX));
+        let free = self.estimate_free_permits(zk).await?.count;
+        if !has_many && names.len() <= free as usize {
+            return Ok(true);
+        }
         self.has_spare_permits(waiter.node(), count).await
     }
 
