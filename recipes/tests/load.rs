@@ -65,7 +65,10 @@ async fn a_change_that_nobody_polls_loses_its_turn() {
     counter.set(&0).await.unwrap();
     let mut forgotten = Box::pin(counter.compare_and_set(Some(&7), &8));
     assert!(futures::poll!(&mut forgotten).is_pending());
-    assert_eq!(or_timeout(counter.add(1)).await, Ok(1));
+    assert_eq!(
+        or_timeout(counter.compare_and_set(Some(&0), &1)).await,
+        Ok(true)
+    );
     assert_eq!(forgotten.await, Ok(false));
 }
 

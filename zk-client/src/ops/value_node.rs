@@ -71,6 +71,7 @@ impl ValueNode {
     /// As [`Txn::commit_once`](crate::Txn::commit_once).
     pub async fn set(&self, data: impl IntoData) -> Result<()> {
         let data = data.into_data();
+        self.zk.yield_to_write_turns(&self.path).await;
         loop {
             let node = self.zk.get(&*self.path).optional().await?;
             // A write with a version could lose against the additions of others for ever.
@@ -94,10 +95,7 @@ impl ValueNode {
             sum_max,
             receipt: None,
         };
-        // An update of this client would otherwise lose against its additions.
-        if self.zk.has_write_turn(&add.path) {
-            drop(self.zk.wait_for_write_turn(&self.path).await);
-        }
+        self.zk.yield_to_write_turns(&self.path).await;
         let sum = match self.add_with_extension(&add).await? {
             Some(sum) => sum,
             // The ordinary requests also keep a container, and find the right error.

@@ -10,13 +10,20 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::retry::Deadline;
 use crate::handle::Handle;
 
 /// A call that nobody polls delays the next call by this time.
 const TURN_DURATION_MAX: Duration = Duration::from_secs(1);
+
+/// A call loses its turn unless it is polled within this time. So the delays of many calls that
+/// nobody polls do not add up to many seconds.
+const TURN_OFFER_DURATION: Duration = Duration::from_millis(20);
+
+/// How long a write without a version lets the calls with turns go first.
+const YIELD_DURATION_MAX: Duration = Duration::from_millis(100);
 
 /// The queues of one client, by absolute path. No queue is empty.
 #[derive(Debug, Default)]
@@ -52,9 +59,9 @@ impl Handle {
         let zk = self.clone();
         let turn = WriteTurn { zk, path, ticket };
 
-        let end_overdue_turn = || self.turn_queues().end_overdue_turn(&turn.path, ticket);
+        let try_begin_turn = || self.turn_queues().try_begin_turn(&turn.path, ticket);
         let wait = async {
-            while let Some(turn_end) = end_overdue_turn() {
+            while let Some(turn_end) = try_begin_turn() {
                 let _is_overdue = timeout_at(turn_end, wakeup.notified()).await;
             }
         };
@@ -62,9 +69,12 @@ impl Handle {
         turn
     }
 
-    /// Whether a call of this client has the turn for this absolute path.
-    pub(super) fn has_write_turn(&self, path: &str) -> bool {
-        self.turn_queues().by_path.contains_key(path)
+    /// Delays a write that cannot conflict, against which the calls with turns would always lose.
+    pub(super) async fn yield_to_write_turns(&self, path: &str) {
+        let absolute_path = self.prepend_chroot_unchecked(path.to_owned());
+        if self.turn_queues().by_path.contains_key(&absolute_path) {
+            drop(timeout(YIELD_DURATION_MAX, self.wait_for_write_turn(path)).await);
+        }
     }
 
     fn turn_queues(&self) -> MutexGuard<'_, TurnQueues> {
@@ -90,11 +100,16 @@ impl TurnQueues {
         self.next_ticket
     }
 
-    /// Returns when the caller should check again, or `None` if no call precedes `ticket`.
-    fn end_overdue_turn(&mut self, path: &str, ticket: u64) -> Option<Instant> {
+    /// Ends the turns that are overdue. Returns when the caller should try again, or `None` if no
+    /// call precedes `ticket`.
+    fn try_begin_turn(&mut self, path: &str, ticket: u64) -> Option<Instant> {
         loop {
-            let queue = self.by_path.get(path)?;
-            let (&first, _) = queue.calls.range(..ticket).next()?;
+            let queue = self.by_path.get_mut(path)?;
+            let (&first, _) = queue.calls.range(..=ticket).next()?;
+            if first == ticket {
+                queue.turn_end = Instant::now() + TURN_DURATION_MAX;
+                return None;
+            }
             if Instant::now() < queue.turn_end {
                 return Some(queue.turn_end);
             }
@@ -111,7 +126,7 @@ impl TurnQueues {
         match queue.calls.values().next() {
             None => drop(self.by_path.remove(path)),
             Some(next) if had_turn => {
-                queue.turn_end = Instant::now() + TURN_DURATION_MAX;
+                queue.turn_end = Instant::now() + TURN_OFFER_DURATION;
                 next.notify_one();
             }
             Some(_) => {}
