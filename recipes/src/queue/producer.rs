@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::{Acl, Handle, Txn};
 
@@ -17,6 +18,7 @@ use super::consumer::on_task_failure;
 use super::state::{QueueState, is_missing};
 use crate::core::arguments::invalid_argument;
 use crate::core::attempts::RetryExt;
+use crate::core::clock::now;
 use crate::core::lock_queue::wait_for_children;
 use crate::error::Result;
 use crate::layout::{QueueFormat, Rank};
@@ -64,6 +66,10 @@ impl QueueState {
 
     /// Waits until the queue has at most `others_max` items, and then commits `txn`.
     async fn add_items_when_they_fit(self: &Arc<Self>, txn: Txn, others_max: usize) -> Result<()> {
+        // The task whose put has just succeeded would otherwise be the first to find room again.
+        let start = now();
+        let wait_max = self.options.line_wait_max;
+        let _turn = timeout(wait_max, self.zk.wait_for_write_turn(&self.items_path())).await;
         let try_add = || async {
             // A task holds the lock, so that a put that nobody polls does not block the others.
             let task = tokio::spawn(Arc::clone(self).try_add_items(txn.clone(), others_max));
@@ -76,7 +82,8 @@ impl QueueState {
             return Ok(());
         }
 
-        let _first_position = self.wait_in_producer_line().await;
+        let time_left = wait_max.saturating_sub(now() - start);
+        let _first_position = self.wait_in_producer_line(time_left).await;
         let zk = self.zk.until_answered();
         while !is_added {
             let has_room = || self.has_at_most(&zk, others_max);

@@ -1,6 +1,7 @@
 //! The directories of a queue, and the state that its producers and consumers share.
 
 use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
 
 use tracing::debug;
 use zk_client::ops::AclRule;
@@ -135,19 +136,19 @@ impl QueueState {
         Ok(())
     }
 
-    /// Waits for the first position in the producers' line. Returns `None` after
-    /// [`line_wait_max`](QueueOptions::line_wait_max) or an error, such as a full quota.
+    /// Waits for the first position in the producers' line. Returns `None` after `wait_max` or an
+    /// error, such as a full quota.
     ///
     /// The line is a lock. Only its holder watches the items, so a change wakes one producer.
     /// The line only saves work: a client outside the line watches the items itself.
-    pub(super) async fn wait_in_producer_line(&self) -> Option<HeldNodes> {
+    pub(super) async fn wait_in_producer_line(&self, wait_max: Duration) -> Option<HeldNodes> {
         let zk = self.line_handle();
         let wait = async {
             let path = self.locate_line(&zk, "full").await?;
             let line = LockQueue::new(&zk, path, LockOptions::default());
             line.acquire(LockKind::Lock).await
         };
-        match with_timeout(self.options.line_wait_max, wait).await {
+        match with_timeout(wait_max, wait).await {
             Ok(first_position) => first_position,
             Err(error) => {
                 debug!(path = self.path, %error, "cannot wait in the line");

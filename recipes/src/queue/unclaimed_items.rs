@@ -126,6 +126,8 @@ struct WatchedChildren {
     names: BTreeSet<ItemKeyAndName>,
     /// Whether events may be missing, so that the names need a new list.
     is_outdated: bool,
+    /// Why the events have ended. The stream reports that only once.
+    end: Error,
 }
 
 impl WatchedChildren {
@@ -137,6 +139,7 @@ impl WatchedChildren {
             format,
             names: BTreeSet::new(),
             is_outdated: true,
+            end: Error::Stopped,
         })
     }
 
@@ -175,7 +178,12 @@ impl WatchedChildren {
     }
 
     fn on_event(&mut self, event: Option<WatchItem>) -> Result<()> {
-        let event = event.ok_or(Error::Stopped)??;
+        if let Some(Err(end)) = event {
+            self.end = end.into();
+        }
+        let Some(Ok(event)) = event else {
+            return Err(self.end.clone());
+        };
         let child = event.path().and_then(|path| self.parse_child(path));
         match (event, child) {
             (WatchEvent::Gap { .. }, _) => self.is_outdated = true,
