@@ -7,6 +7,8 @@
 use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -29,9 +31,9 @@ impl BackgroundRuntimes {
     pub(crate) fn shared() -> &'static Self {
         static SHARED: LazyLock<BackgroundRuntimes> = LazyLock::new(|| {
             let runtimes = BackgroundRuntimes {
-                sessions: start_thread("zk-sessions"),
-                recipes: start_thread("zk-recipes"),
-                deadlines: start_thread("zk-deadlines"),
+                sessions: start_thread("zk-sessions", SESSION_POLLS_PER_ROUND),
+                recipes: start_thread("zk-recipes", POLLS_PER_ROUND),
+                deadlines: start_thread("zk-deadlines", POLLS_PER_ROUND),
                 exit: CancellationToken::new(),
                 exit_tasks: TaskTracker::new(),
                 is_shared: true,
@@ -56,10 +58,11 @@ impl BackgroundRuntimes {
 }
 
 /// The runtime lasts as long as the process.
-fn start_thread(name: &str) -> Handle {
+fn start_thread(name: &str, polls_per_round: u32) -> Handle {
     let mut builder = Builder::new_multi_thread();
     let runtime = builder
         .worker_threads(1)
+        .event_interval(polls_per_round)
         .thread_name(name)
         .enable_all()
         .build();
@@ -85,6 +88,15 @@ extern "C" fn close_sessions() {
     run_during_exit(&runtimes.sessions, runtimes.exit_tasks.wait());
 }
 
+/// Waits until the runtime has checked its timers and sockets.
+///
+/// `yield_now` alone ends at any wake of its task, and the next command wakes a busy session at
+/// once. The set polls the future only after the runtime has woken that future itself.
+pub(crate) async fn wait_for_next_round() {
+    let mut yields = FuturesUnordered::from_iter([tokio::task::yield_now()]);
+    yields.next().await;
+}
+
 /// Waits until the runtime has polled its woken tasks, and the tasks that these wake or abort.
 async fn yield_to_ready_tasks() {
     for _ in 0..EXIT_ROUNDS {
@@ -103,9 +115,26 @@ fn run_during_exit(runtime: &Handle, work: impl Future<Output = ()> + Send + 'st
     let _timed_out = receiver.recv_timeout(EXIT_WAIT_MAX);
 }
 
-/// Tokio polls up to 61 tasks in each round.
+/// Tokio checks timers and sockets when no task is ready, or after this default number of polls.
+const POLLS_PER_ROUND: u32 = 61;
+/// A busy session gets one turn in each round, so a round has room for hundreds of other sessions.
+const SESSION_POLLS_PER_ROUND: u32 = 1024;
 const EXIT_ROUNDS: u32 = 256;
 /// With the rest of the exit, a dead server costs less than a second.
 const EXIT_WAIT_MAX: Duration = Duration::from_millis(900);
 /// The part of that time for the final tasks of a client. The rest is for closing its session.
 pub(crate) const EXIT_FINAL_TASKS_WAIT_MAX: Duration = Duration::from_millis(700);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn other_wakes_of_a_task_do_not_end_its_wait_for_the_next_round() {
+        let mut wait = std::pin::pin!(wait_for_next_round());
+        for _ in 0..3 {
+            assert!(futures::poll!(&mut wait).is_pending());
+        }
+        wait.await;
+    }
+}

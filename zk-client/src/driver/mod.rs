@@ -46,7 +46,7 @@ use crate::error::{ErrorKind, Result};
 use crate::metrics;
 use crate::net::dial::Dialer;
 use crate::net::host_list::{HostList, ServerAddress};
-use crate::runtimes::EXIT_FINAL_TASKS_WAIT_MAX;
+use crate::runtimes::{EXIT_FINAL_TASKS_WAIT_MAX, wait_for_next_round};
 use crate::session::token::SessionToken;
 use crate::session::{Reply, Session, SessionAction, SessionConfig, WatcherId};
 use crate::state::{CloseReport, SessionEnd, State};
@@ -286,7 +286,7 @@ impl Driver {
 
             let is_new_turn = iteration.is_multiple_of(ITERATIONS_PER_TURN);
             if is_new_turn {
-                tokio::task::yield_now().await;
+                wait_for_next_round().await;
             }
             // A turn begins with the other inputs, so that steady commands cannot starve them.
             let reads_inbox = inbox_open && !is_new_turn;
