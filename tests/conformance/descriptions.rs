@@ -655,15 +655,19 @@ pub(super) fn pool(actor: &Actor) -> TaskPool {
 }
 
 fn task_guards(actor: &Actor) -> LocalBoxStream<'static, zk_recipes::Result<ResourceGuard>> {
-    let guards = pool(actor).join(actor.name()).and_then(async |guard| {
-        assert!(guard.is_held(), "the stream has returned a lost guard");
-        guard.save("position").await?;
-        // The session can expire at a request of the background task that follows the save.
-        if let Some(lost) = guard.loss() {
-            return Err(lost.into());
-        }
-        Ok(ResourceGuard::new(guard.name().to_owned(), guard))
-    });
+    let guards = pool(actor)
+        .join(actor.name())
+        .try_filter_map(async |guard| {
+            assert!(guard.is_held(), "the stream has returned a lost guard");
+            guard.save("position").await?;
+            match guard.loss() {
+                None => Ok(Some(ResourceGuard::new(guard.name().to_owned(), guard))),
+                // A standby gives the task back if its worker returns during the save.
+                Some(lost) if lost.reason == LossReason::Recalled => Ok(None),
+                // The session can expire at a request of the background task that follows the save.
+                Some(lost) => Err(lost.into()),
+            }
+        });
     guards.boxed_local()
 }
 
