@@ -340,6 +340,8 @@ impl FaultRound<'_> {
         let parents: Vec<_> = names.map(|name| format!("{}/{name}/", self.root)).collect();
         let mut nodes = self.server.node_paths().await.unwrap();
         nodes.retain(|path| parents.iter().any(|parent| path.starts_with(parent)));
+        // The queue of a semaphore is a container, which the server deletes when it is empty.
+        nodes.remove(&format!("{}/semaphore/locks", self.root));
         nodes
     }
 
