@@ -11,7 +11,7 @@ use zk_proto::path::parent_of;
 /// At this number of entries, a collection begins again. So it needs at most about 100 KiB.
 const ENTRIES_MAX: usize = 4096;
 
-/// What a client has learned from its contenders. The keys are hashes of absolute paths.
+/// The directories that the contenders of a client have used. The keys are hashes of paths.
 #[derive(Debug, Default)]
 pub(crate) struct DirectoryForecast {
     /// For each parent of directories, whether its last unfamiliar directory was missing.
