@@ -28,6 +28,9 @@
 //! A *non-voter* is a peer that is not a member, such as an observer. This server dials a non-voter
 //! only to call it back.
 //!
+//! A link counts from the end of TCP's handshake, and the peer knows it only after TLS and SASL.
+//! So the times for a link and for a call back grow with the round trip that the dial has measured.
+//!
 //! Only the newest message for a peer waits to be sent. If no message waits when a new link begins,
 //! the last message is sent again, because the connection before may have lost it. A heartbeat has
 //! its own position behind that message, and is never sent again.
@@ -40,6 +43,13 @@ use zk_proto::ServerId;
 use zk_proto::quorum::Address;
 
 use crate::util::random::SplitMix64;
+
+/// The most round trips until a server accepts a connection of another one: one for TCP, two for
+/// TLS 1.2, and three for Kerberos.
+pub(crate) const CONNECT_ROUND_TRIPS: u32 = 6;
+
+/// A longer dial has waited for a name or for a lost packet.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(500);
 
 /// The shortest time between two dials of a peer that calls again and again. It keeps each call as
 /// expensive for the caller as for this server.
@@ -78,12 +88,14 @@ pub struct LinksConfig {
     /// How long a dial may take (`cnxTimeout`, 5 s in Apache's server). While packets to a peer are
     /// lost, each dial takes this long. So this server finds the peer again at most this long after
     /// packets arrive again.
+    ///
+    /// A link younger than this stays open when its peer calls, because the peer probably called
+    /// before it knew the link.
     pub dial_timeout: Duration,
     /// How long a peer with a larger id may take to dial back before it counts as unreachable.
     pub call_back_timeout: Duration,
-    /// A link younger than this stays open when its peer calls, because the peer probably called
-    /// before it knew the link. A link that ends at this age is dialled again only after a wait.
-    pub new_link_grace: Duration,
+    /// A link that ends before this age is dialled again only after a wait.
+    pub link_lifetime_min: Duration,
     /// The largest number of non-voters. Beyond it, a further non-voter takes the slot of the one
     /// with the oldest link.
     pub non_voters_max: usize,
@@ -100,7 +112,7 @@ impl LinksConfig {
             retry_max: Duration::from_secs(2),
             dial_timeout: Duration::from_secs(2),
             call_back_timeout: Duration::from_secs(1),
-            new_link_grace: Duration::from_millis(200),
+            link_lifetime_min: Duration::from_millis(200),
             non_voters_max: 1_024,
         }
     }
@@ -155,7 +167,7 @@ pub enum LinkEffect<M> {
         /// The addresses that the peer sent with its last call. Use them if no membership contains
         /// the peer's address. Empty if the peer never called.
         announced_addresses: Vec<Address>,
-        /// How long this may take, a TLS handshake included.
+        /// How long TCP's handshake may take.
         timeout: Duration,
     },
     /// Send a message on the link. Then call [`ElectionLinks::on_written`], or
@@ -210,6 +222,10 @@ struct PeerLinkState<M> {
     /// The number of dials in progress.
     dials_in_progress: u32,
     dialled_at: Option<Duration>,
+    /// Since when at least one dial has been in progress.
+    dialling_since: Duration,
+    /// The duration of the last successful dial.
+    round_trip: Duration,
     broke_at: Option<Duration>,
     backoff: Duration,
     announced_addresses: Vec<Address>,
@@ -246,12 +262,19 @@ impl<M> PeerLinkState<M> {
             dial: DialState::Idle,
             dials_in_progress: 0,
             dialled_at: None,
+            dialling_since: Duration::ZERO,
+            round_trip: Duration::ZERO,
             broke_at: None,
             backoff: retry_min,
             announced_addresses: Vec::new(),
             unsent_message: None,
             last_message: None,
         }
+    }
+
+    /// The time that the network needs for a call and for the connection that answers it.
+    fn setup_time(&self) -> Duration {
+        self.round_trip * CONNECT_ROUND_TRIPS * 2
     }
 }
 
@@ -359,6 +382,7 @@ impl<M: Clone> ElectionLinks<M> {
     pub fn on_dialled(&mut self, now: Duration, to: ServerId, link: LinkId) -> DialDecision {
         let (me, timeout) = (self.config.me, self.config.call_back_timeout);
         let peer = self.finish_dial(to);
+        peer.round_trip = now.saturating_sub(peer.dialling_since).min(ROUND_TRIP_MAX);
         if peer.link.is_some() {
             return DialDecision::Drop;
         }
@@ -366,7 +390,7 @@ impl<M: Clone> ElectionLinks<M> {
             let broke_at = peer.broke_at.take();
             peer.dial = match broke_at.filter(|&at| now < at + RECENT_BREAK_WINDOW) {
                 Some(_) => DialState::ProbeDue(now + PROBE_DELAY),
-                None => DialState::AwaitingCallBack(now + timeout),
+                None => DialState::AwaitingCallBack(now + timeout + peer.setup_time()),
             };
             return DialDecision::Announce;
         }
@@ -404,7 +428,11 @@ impl<M: Clone> ElectionLinks<M> {
             return;
         };
         let lived = now.saturating_sub(current.opened_at);
-        let wait = if lived < self.config.new_link_grace {
+        let setup_time = self
+            .peers
+            .get(&peer)
+            .map_or(Duration::ZERO, PeerLinkState::setup_time);
+        let wait = if lived < self.config.link_lifetime_min + setup_time {
             Some(self.next_backoff(peer))
         } else {
             None
@@ -441,6 +469,9 @@ impl<M: Clone> ElectionLinks<M> {
         for (&id, peer) in &mut self.peers {
             if matches!(peer.dial, DialState::DialDue(at) | DialState::ProbeDue(at) if at <= now) {
                 peer.dial = DialState::Idle;
+                if peer.dials_in_progress == 0 {
+                    peer.dialling_since = now;
+                }
                 peer.dials_in_progress += 1;
                 peer.dialled_at = Some(now);
                 self.effects.push_back(LinkEffect::Dial {
@@ -558,14 +589,14 @@ impl<M: Clone> ElectionLinks<M> {
     /// Dials a peer with a smaller id that called. A peer calls only while it has no link to this
     /// server. So this server closes the link that it still has.
     fn call_back(&mut self, now: Duration, id: ServerId, listens_at: Vec<Address>) {
-        let (retry_min, young) = (self.config.retry_min, self.config.new_link_grace);
+        let retry_min = self.config.retry_min;
         let peer = self
             .peers
             .entry(id)
             .or_insert_with(|| PeerLinkState::new(retry_min));
         peer.announced_addresses = listens_at;
         if let Some(link) = &peer.link {
-            if now.saturating_sub(link.opened_at) < young {
+            if now < link.opened_at + self.config.dial_timeout + peer.setup_time() {
                 return;
             }
             let close = LinkEffect::Close { link: link.id };

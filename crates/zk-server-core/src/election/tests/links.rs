@@ -150,19 +150,31 @@ fn the_newest_connection_wins() {
 
 #[test]
 fn a_dial_from_a_smaller_id_closes_its_link_unless_the_link_is_new() {
+    for (round_trip_ms, new_until_ms) in [(0, 2_000), (300, 5_900), (1_500, 9_500)] {
+        let mut links = links_with_members(&[SMALLER_ID]);
+        links.on_dialled(millis(round_trip_ms), SMALLER_ID, LinkId(1));
+        drain_effects(&mut links);
+        let decision =
+            links.on_accepted(millis(new_until_ms - 1), LinkId(2), SMALLER_ID, Vec::new());
+        assert_eq!(decision, AcceptDecision::CallBack);
+        links.assert_effects(&[]);
+        let decision = links.on_accepted(millis(new_until_ms), LinkId(3), SMALLER_ID, Vec::new());
+        assert_eq!(decision, AcceptDecision::CallBack);
+        links.assert_effects(&[
+            close_effect(1),
+            link_down_effect(SMALLER_ID),
+            dial_effect(SMALLER_ID),
+        ]);
+    }
+}
+
+#[test]
+fn a_distant_peer_that_refuses_the_handshake_is_dialled_again_after_a_wait() {
     let mut links = links_with_members(&[SMALLER_ID]);
-    links.on_dialled(millis(1), SMALLER_ID, LinkId(1));
+    links.on_dialled(millis(300), SMALLER_ID, LinkId(1));
     drain_effects(&mut links);
-    let decision = links.on_accepted(millis(200), LinkId(2), SMALLER_ID, Vec::new());
-    assert_eq!(decision, AcceptDecision::CallBack);
-    assert_eq!(drain_effects(&mut links), vec![]);
-    let decision = links.on_accepted(millis(201), LinkId(3), SMALLER_ID, Vec::new());
-    assert_eq!(decision, AcceptDecision::CallBack);
-    links.assert_effects(&[
-        close_effect(1),
-        link_down_effect(SMALLER_ID),
-        dial_effect(SMALLER_ID),
-    ]);
+    links.on_closed(millis(1_800), SMALLER_ID, LinkId(1));
+    links.assert_effects(&[link_down_effect(SMALLER_ID)]);
 }
 
 #[test]
@@ -285,14 +297,16 @@ fn an_unresponsive_peer_does_not_delay_the_others() {
 
 #[test]
 fn a_larger_id_that_does_not_dial_back_counts_as_unreachable() {
-    let mut links = links_with_members(&[LARGER_ID]);
-    links.on_dialled(millis(1), LARGER_ID, LinkId(1));
-    let (due, effects) = run_to_deadline(&mut links);
-    assert_eq!(due, millis(1_001));
-    assert_eq!(effects, [LinkEffect::Unreachable { peer: LARGER_ID }]);
-    let (due, effects) = run_to_deadline(&mut links);
-    assert!(due > millis(1_001));
-    assert_eq!(effects, [dial_effect(LARGER_ID)]);
+    for (round_trip_ms, due_ms) in [(0, 1_000), (300, 4_900)] {
+        let mut links = links_with_members(&[LARGER_ID]);
+        links.on_dialled(millis(round_trip_ms), LARGER_ID, LinkId(1));
+        let (due, effects) = run_to_deadline(&mut links);
+        assert_eq!(due, millis(due_ms));
+        assert_eq!(effects, [LinkEffect::Unreachable { peer: LARGER_ID }]);
+        let (due, effects) = run_to_deadline(&mut links);
+        assert!(due > millis(due_ms));
+        assert_eq!(effects, [dial_effect(LARGER_ID)]);
+    }
 }
 
 #[test]
@@ -319,7 +333,7 @@ fn a_larger_id_that_dies_after_the_announcement_is_detected_soon() {
         "now the peer gets the full time to dial back"
     );
     let unreachable = vec![LinkEffect::Unreachable { peer: LARGER_ID }];
-    assert_eq!(run_to_deadline(&mut links), (millis(6_052), unreachable));
+    assert_eq!(run_to_deadline(&mut links), (millis(6_064), unreachable));
 }
 
 #[test]
