@@ -7,6 +7,7 @@ use core::num::NonZeroU32;
 use core::time::Duration;
 
 use crate::scheduler::TURN_STEPS;
+use crate::scheduler::write_window::WRITE_WINDOW_BYTES_MIN;
 use crate::{MemoryPlan, SessionPasswords};
 
 /// Settings of a server's core. [`Default`] has the values of Apache's server, 3.9.5, for all
@@ -38,6 +39,8 @@ pub struct CoreConfig {
     pub turn_steps: usize,
     /// A write with more steps is a long one, which short writes of other clients can pass.
     pub long_write_steps: usize,
+    /// The bytes of writes that a member sends before it knows the bandwidth of its links.
+    pub write_window_bytes_min: usize,
     /// Whether znodes with a time to live exist (`extendedTypesEnabled`).
     pub extended_types: bool,
     /// Whether the server refuses writes beyond a hard quota (`enforceQuota`). It logs writes
@@ -216,6 +219,7 @@ impl Default for CoreConfig {
             memory: MemoryPlan::default(),
             turn_steps: TURN_STEPS,
             long_write_steps: TURN_STEPS / 4,
+            write_window_bytes_min: WRITE_WINDOW_BYTES_MIN,
             extended_types: false,
             local_sessions: LocalSessions::Off,
             enforce_quota: false,

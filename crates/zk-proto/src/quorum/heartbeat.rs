@@ -7,8 +7,10 @@
 //!        12  long  timeout, in µs
 //!        20  long  sent bytes
 //!        28  long  limit of the tree, in bytes
-//!        36  int   stance: 0 supports, 1 opposes, any other value cannot vote
-//!        40  bool  has a leader,  then [long leader]
+//!        36  long  sync time, in µs
+//!        44  int   stance: 0 supports, 1 opposes, any other value cannot vote
+//!        48  bool  is lagging
+//!        49  bool  has a leader,  then [long leader]
 //!            bool  has an echo,   then [long sent at, long age], in µs
 //! ```
 
@@ -41,8 +43,12 @@ pub struct Heartbeat {
     pub sent_bytes: u64,
     /// The sender's limit for the memory of its tree.
     pub tree_bytes_max: u64,
+    /// How long a recent sync of the sender's disk has taken. Zero if that is unknown.
+    pub sync_time: Duration,
     /// Whether the sender wants another leader.
     pub stance: PreVoteStance,
+    /// Whether the sender's confirmations are so late that it will soon disconnect clients.
+    pub is_lagging: bool,
     /// The sender's leader, which can be the sender.
     pub leader: Option<ServerId>,
     /// The last heartbeat of the receiver that has reached the sender.
@@ -99,11 +105,13 @@ impl Heartbeat {
             timeout: decode_duration(reader)?,
             sent_bytes: reader.i64()?.cast_unsigned(),
             tree_bytes_max: reader.i64()?.cast_unsigned(),
+            sync_time: decode_duration(reader)?,
             stance: match reader.i32()? {
                 0 => PreVoteStance::Supports,
                 1 => PreVoteStance::Opposes,
                 _ => PreVoteStance::CannotVote,
             },
+            is_lagging: reader.bool()?,
             leader: None,
             echo: None,
         };
@@ -125,7 +133,9 @@ impl Heartbeat {
         encode_duration(out, self.timeout);
         out.put_long(self.sent_bytes.cast_signed());
         out.put_long(self.tree_bytes_max.cast_signed());
+        encode_duration(out, self.sync_time);
         out.put_int(self.stance as i32);
+        out.put_bool(self.is_lagging);
         out.put_bool(self.leader.is_some());
         if let Some(leader) = self.leader {
             out.put_long(leader.0);
@@ -157,7 +167,9 @@ mod tests {
             timeout: Duration::from_millis(500),
             sent_bytes: 4,
             tree_bytes_max: 8,
+            sync_time: Duration::from_micros(9),
             stance: PreVoteStance::Opposes,
+            is_lagging: true,
             leader: Some(ServerId(5)),
             echo: Some(HeartbeatEcho {
                 sent_at: Duration::from_micros(6),

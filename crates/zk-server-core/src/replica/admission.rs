@@ -7,6 +7,7 @@
 //! | a write | it would pass long reads of its connection |
 //! | a write | a long transaction is prepared or applied |
 //! | a write | the disk, the audit log, a snapshot or the writes in flight cause backpressure |
+//! | a write | the [write window](crate::scheduler::write_window) is full |
 //! | a long write, or a forwarded search | earlier ones of this server are unanswered |
 //!
 //! No request fails because of another client's load.
@@ -18,7 +19,7 @@ use zk_proto::Request;
 use super::Replica;
 use crate::IncomingRequest;
 use crate::scheduler::cost::{
-    CHANGE_STEPS, ESTIMATE_NAMES_MAX, has_search, request_steps, search_steps,
+    CHANGE_STEPS, ESTIMATE_NAMES_MAX, encoded_bytes, has_search, request_steps, search_steps,
 };
 use crate::scheduler::{FORCED_STEPS_MAX, WaitReason, WriteEstimate};
 use crate::session::ConnSlot;
@@ -64,6 +65,9 @@ impl Replica {
         {
             return Err(WaitReason::OwnInput);
         }
+        if self.write_window.is_full() && !self.may_pass_full_window(slot) {
+            return Err(WaitReason::Txns);
+        }
         let steps = self.estimate_write(slot);
         let open = self.session_of(slot);
         let is_pipelined = open.has_unanswered();
@@ -88,6 +92,11 @@ impl Replica {
         }
         queue.pipelined_steps += steps;
         Ok(())
+    }
+
+    fn may_pass_full_window(&self, slot: ConnSlot) -> bool {
+        let bytes = || encoded_bytes(|out| self.next_request(slot).encode(out));
+        !self.session_of(slot).has_unanswered() && self.write_window.has_reserve_for(bytes())
     }
 
     /// The steps of the connection's next request. The estimate of a long write is long too, so the

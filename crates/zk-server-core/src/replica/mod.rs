@@ -57,6 +57,7 @@ use crate::memory::running_snapshots::{ChangeTotals, RunningSnapshots, SnapshotP
 use crate::memory::unflushed_txns::UnflushedTxns;
 use crate::replica::watch_table::WatchTable;
 use crate::scheduler::Scheduler;
+use crate::scheduler::write_window::WriteWindow;
 use crate::session::ConnSlot;
 use crate::session::ids::SessionIdGenerator;
 use crate::session::table::{OpenSession, SessionTable};
@@ -121,6 +122,8 @@ pub(crate) struct Replica {
     retained_bytes: RetainedBytesTotal,
     /// The length of the submitted requests that have no answer yet.
     pub(crate) in_flight_bytes: RetainedBytesTotal,
+    /// It stays empty on a standalone server.
+    pub(crate) write_window: WriteWindow,
 }
 
 impl Replica {
@@ -169,6 +172,7 @@ impl Replica {
             scheduler: Scheduler::new(config.turn_steps, config.long_write_steps, now.monotonic),
             steps: 0,
             retained_bytes: RetainedBytesTotal::default(),
+            write_window: WriteWindow::new(config.write_window_bytes_min),
             in_flight_bytes: RetainedBytesTotal::default(),
             tree,
             tail,

@@ -164,7 +164,7 @@ impl Replica {
             extended: ExtendedWrite::of(request),
             audited: self.config.is_audited.then(audit).flatten(),
             request: None,
-            _in_flight: self.in_flight_bytes.track(bytes),
+            in_flight: self.in_flight_bytes.track(bytes),
         };
         let session = conn.session_slot;
         let session = session.expect("only accepted connections send requests");
@@ -172,11 +172,12 @@ impl Replica {
     }
 
     /// Stores the request that was [recorded](Self::record_submitted) last, so that the server can
-    /// repeat it after an election.
+    /// repeat it after an election. Only a member does that, so the write window counts it here.
     pub(crate) fn keep_submitted_request(&mut self, slot: ConnSlot, request: Request) {
         let session = self.conns.get(slot).session_slot;
         let session = session.expect("only accepted connections send requests");
-        self.sessions.get_mut(session).keep_last_request(request);
+        let bytes = self.sessions.get_mut(session).keep_last_request(request);
+        self.write_window.on_submitted(bytes);
     }
 
     /// Answers a client's sync after the leader has confirmed it. This server has then applied

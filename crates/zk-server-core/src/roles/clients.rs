@@ -7,6 +7,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use zk_proto::Zxid;
+
 use super::RequestProcessor;
 use super::context::RoleContext;
 use super::member::QuorumPeer;
@@ -24,22 +26,77 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(10);
 #[derive(Debug, Default)]
 pub(super) struct ClientChecks {
     checked_at: Duration,
+    /// The tree's last transaction at that time.
+    applied_zxid: Zxid,
+    /// The server has applied that transaction after this time.
+    applied_after: Duration,
     /// Whether the server has warned about the present stall.
     has_warned: bool,
 }
 
+impl ClientChecks {
+    fn record(&mut self, now: Duration, applied_zxid: Zxid) {
+        if applied_zxid != self.applied_zxid {
+            self.applied_zxid = applied_zxid;
+            self.applied_after = self.checked_at;
+        }
+        self.checked_at = now;
+    }
+}
+
 impl QuorumPeer {
-    /// Whether a leader has confirmed recently, so that a handshake would get its answer.
-    pub(super) fn is_confirmed(&self) -> bool {
+    /// Whether a handshake would get its answer: a leader has recently confirmed or committed.
+    ///
+    /// A server that only lags must accept resumes, because its leader still expires sessions.
+    pub(super) fn has_recent_progress(&self) -> bool {
         let settings = &self.state.settings;
-        let stall_max = settings
-            .sync_timeout()
-            .min(settings.tick + settings.heartbeat_timeout());
-        self.client_checks.checked_at < self.state.confirmed_at + stall_max
+        let checks = &self.client_checks;
+        let confirmed_at = self.state.confirmed_at;
+        let progress_at = confirmed_at.max(checks.applied_after);
+        checks.checked_at < progress_at + settings.tick + settings.heartbeat_timeout()
+            && checks.checked_at < confirmed_at + settings.sync_timeout()
+    }
+
+    /// Whether this server falls behind, and fewer writes can still save its connections.
+    pub(super) fn is_lagging(&self, replica: &Replica) -> bool {
+        let settings = &self.state.settings;
+        let stall = replica
+            .scheduler
+            .now()
+            .saturating_sub(self.state.confirmed_at);
+        (settings.tick..settings.sync_timeout() / 2).contains(&stall)
+            && self.has_serving_role()
+            && !replica.conns.is_empty()
+    }
+
+    /// Passes the confirmations to the write window.
+    pub(crate) fn update_write_window(&self, replica: &mut Replica, now: InputTime) {
+        let period = || self.write_window_period();
+        let window = &mut replica.write_window;
+        let has_opened = window.update(now.monotonic, self.state.confirmed_at, period);
+        if has_opened {
+            replica.wake_txn_waiters();
+        }
+    }
+
+    /// Twice the time that a confirmation should take: a queue of a sixth of a tick in each of its
+    /// round trips. That is short enough for the shortest session, which has two ticks.
+    fn write_window_period(&self) -> Duration {
+        if self.has_lagging_voter() {
+            return Duration::ZERO;
+        }
+        let tick = self.state.settings.tick;
+        // Heartbeats also wait in the queues of routers, which the writes fill.
+        let round_trip = self.longest_round_trip().min(tick / 5) + tick / 6;
+        let round_trips = if self.is_leading() { 1 } else { 2 };
+        round_trip * round_trips * 2
     }
 
     /// When [`check_clients_if_due`](Self::check_clients_if_due) has work.
     pub(crate) fn next_client_check_at(&self, replica: &Replica) -> Duration {
+        if replica.write_window.needs_confirmation() {
+            return Duration::ZERO;
+        }
         self.client_checks.checked_at + self.check_interval(replica)
     }
 
@@ -97,7 +154,11 @@ impl QuorumPeer {
     }
 
     fn request_confirmation(&mut self, replica: &mut Replica, now: InputTime) {
-        self.client_checks.checked_at = now.monotonic;
+        self.client_checks
+            .record(now.monotonic, replica.tree.last_zxid());
+        replica
+            .write_window
+            .on_confirmation_requested(now.monotonic);
         let request = ConfirmationRequest::Own(now.monotonic);
         match self.request_processor(replica) {
             RequestProcessor::Leader(leader, member) => {

@@ -129,7 +129,7 @@ impl QuorumPeer {
 
     /// Whether this server accepts new clients.
     pub(crate) fn is_serving(&self) -> bool {
-        self.has_serving_role() && self.is_confirmed()
+        self.has_serving_role() && self.has_recent_progress()
     }
 
     /// When heartbeats are due. They do not wait for the tick of the role.
@@ -380,7 +380,7 @@ impl QuorumPeer {
                     .on_unreachable(&self.state.membership, monotonic, peer);
             }
             (QuorumInput::EpochPersisted, role) => {
-                ctx.member.on_epoch_persisted();
+                ctx.member.on_epoch_persisted(monotonic);
                 match role {
                     MemberRole::AwaitingDisk { .. } => self.try_begin_election(replica, now),
                     MemberRole::Looking(_) => {

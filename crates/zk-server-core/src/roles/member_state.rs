@@ -13,6 +13,7 @@ use zk_proto::quorum::{
 use zk_proto::{ServerId, Zxid};
 
 use super::sync::push_effect;
+use super::sync_times::{SYNCS_PER_EPOCH_WRITE, SyncTimes};
 use crate::election::history_guard::OwnHistory;
 use crate::history::voter_rank::VoterRank;
 use crate::membership::{
@@ -140,6 +141,7 @@ pub(crate) struct MemberState {
     pub(crate) confirmed_at: Duration,
     /// The number of writes that the disk has completed.
     pub(super) completed_writes: u64,
+    pub(super) sync_times: SyncTimes,
     pub(super) is_truncating_tail: bool,
     pending_epoch_update: Option<EpochUpdate>,
     dial_attempts: u64,
@@ -182,6 +184,7 @@ impl MemberState {
             snapshot_tag: None,
             confirmed_at: Duration::ZERO,
             completed_writes: 0,
+            sync_times: SyncTimes::default(),
             is_truncating_tail: false,
             pending_epoch_update: None,
             dial_attempts: 0,
@@ -418,6 +421,13 @@ impl MemberState {
             && self.flushed_zxid == self.appended_zxid
     }
 
+    /// Notes that the disk is about to get a write.
+    fn begin_write(&mut self, replica: &Replica) {
+        if self.is_disk_idle() {
+            self.sync_times.on_write_begun(replica.scheduler.now());
+        }
+    }
+
     /// Appends a transaction to the log.
     ///
     /// # Panics
@@ -428,6 +438,7 @@ impl MemberState {
             "{zxid} does not follow {}",
             self.appended_zxid
         );
+        self.begin_write(replica);
         self.appended_zxid = zxid;
         replica.append_to_log(zxid, record);
     }
@@ -441,12 +452,15 @@ impl MemberState {
         );
         self.flushed_zxid = zxid;
         self.completed_writes += 1;
+        self.sync_times
+            .on_write_completed(replica.scheduler.now(), 1);
         replica.history.recent.flushed_zxid = Some(zxid);
     }
 
     /// Removes the transactions after `target` from the log. That takes effect in
     /// [`on_tail_truncated`](Self::on_tail_truncated).
     pub(crate) fn truncate_tail(&mut self, replica: &mut Replica, target: Zxid) {
+        self.begin_write(replica);
         self.is_truncating_tail = true;
         push_effect(replica, QuorumEffect::TruncateTail(target));
     }
@@ -477,6 +491,7 @@ impl MemberState {
             "{promise:?} after {} and {}",
             self.accepted_epoch, self.current_epoch
         );
+        self.begin_write(replica);
         self.pending_epoch_update = Some(promise);
         replica
             .effects
@@ -484,13 +499,19 @@ impl MemberState {
     }
 
     /// Handles the end of the write that [`persist_epoch`](Self::persist_epoch) began.
-    pub(crate) fn on_epoch_persisted(&mut self) {
+    pub(crate) fn on_epoch_persisted(&mut self, now: Duration) {
         self.completed_writes += 1;
         match self.pending_epoch_update.take() {
-            Some(EpochUpdate::Accepted(epoch)) => self.accepted_epoch = epoch,
+            Some(EpochUpdate::Accepted(epoch)) => {
+                self.accepted_epoch = epoch;
+                self.sync_times
+                    .on_write_completed(now, SYNCS_PER_EPOCH_WRITE);
+            }
             Some(EpochUpdate::Current(epoch)) => {
                 self.current_epoch = epoch;
                 self.history.is_incomplete = false;
+                // This write may have waited for other files, so its time is no measurement.
+                self.sync_times.on_write_begun(now);
             }
             None => panic!("no epoch was promised"),
         }

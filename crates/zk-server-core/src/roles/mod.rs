@@ -22,6 +22,7 @@ mod member_state;
 mod read_only;
 mod standalone;
 mod sync;
+mod sync_times;
 
 use crate::InputTime;
 use crate::replica::connections::ClientConnection;

@@ -14,6 +14,7 @@
 pub(crate) mod cost;
 pub(crate) mod fair_queue;
 mod long_writes;
+pub(crate) mod write_window;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::net::IpAddr;

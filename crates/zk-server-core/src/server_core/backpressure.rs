@@ -96,6 +96,9 @@ impl Core {
         let replica = &mut self.replica;
         let plan = &replica.config.memory;
         replica.memory_shares = plan.shares(replica.tree.memory_bytes());
+        if let CoreMode::Member(member) = &self.mode {
+            member.update_write_window(replica, now);
+        }
         if !replica.snapshots.is_empty() {
             self.limit_snapshots(now);
         }

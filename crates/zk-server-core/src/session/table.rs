@@ -56,7 +56,7 @@ pub(crate) struct SubmittedRequest {
     /// The request, for the case that the next leader needs it. `None` on a standalone server.
     pub(crate) request: Option<Request>,
     /// Counts the request in [`Core::in_flight_bytes`](crate::Core::in_flight_bytes).
-    pub(crate) _in_flight: RetainedBytes,
+    pub(crate) in_flight: RetainedBytes,
 }
 
 impl SubmittedRequest {
@@ -122,10 +122,12 @@ impl OpenSession {
             .then(|| (first.xid, path.clone()))
     }
 
-    /// Stores the request that was submitted last.
-    pub(crate) fn keep_last_request(&mut self, request: Request) {
+    /// Stores the request that was submitted last. Returns its size in bytes.
+    pub(crate) fn keep_last_request(&mut self, request: Request) -> usize {
         let last = self.submitted.back_mut();
-        last.expect("the caller has submitted it").request = Some(request);
+        let last = last.expect("the caller has submitted it");
+        last.request = Some(request);
+        last.in_flight.get()
     }
 
     /// Whether each unanswered request is stored, and belongs to one connection.
@@ -293,7 +295,7 @@ mod tests {
             extended: None,
             audited: None,
             request: None,
-            _in_flight: RetainedBytesTotal::default().track(0),
+            in_flight: RetainedBytesTotal::default().track(0),
             xid: Xid(xid),
             conn: CONN,
             after_zxid: Zxid(after),

@@ -19,6 +19,8 @@ use core::time::Duration;
 use zk_proto::ServerId;
 use zk_proto::quorum::{Heartbeat, HeartbeatEcho, PreVoteStance};
 
+use crate::election::links::CONNECT_ROUND_TRIPS;
+
 /// A server sends this many heartbeats to each peer within the timeout.
 const HEARTBEATS_PER_TIMEOUT: u32 = 5;
 
@@ -208,7 +210,9 @@ impl FailureDetector {
             return false;
         };
         let confirmed_at = answered_at.min(peer.supported_at).max(peer.excused_at);
-        self.now - confirmed_at.max(self.leader_since) > self.limit(id)
+        // A learner supports a new leader only once it has connected.
+        let connected_at = self.leader_since + peer.round_trip * CONNECT_ROUND_TRIPS;
+        self.now > confirmed_at.max(connected_at) + self.limit(id)
     }
 
     /// The last heartbeat of a peer that still answers.
@@ -228,10 +232,16 @@ impl FailureDetector {
         returned_at.is_some_and(|time| self.now - time <= self.limit(id))
     }
 
+    /// The smoothed round trip to a peer, or zero if it is unknown.
+    pub(super) fn round_trip(&self, id: ServerId) -> Duration {
+        self.peers
+            .get(&id)
+            .map_or(Duration::ZERO, |peer| peer.round_trip)
+    }
+
     /// How long a peer may be silent.
     fn limit(&self, id: ServerId) -> Duration {
-        let round_trip = self.peers.get(&id).map(|peer| peer.round_trip);
-        self.timeout + round_trip.unwrap_or_default() * 2
+        self.timeout + self.round_trip(id) * 2
     }
 
     fn interval(&self) -> Duration {

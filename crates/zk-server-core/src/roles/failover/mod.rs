@@ -7,6 +7,7 @@
 //! This module closes no connection of a client.
 
 mod detector;
+mod election_time;
 mod pre_vote;
 mod tree_limit;
 
@@ -173,7 +174,8 @@ impl QuorumPeer {
         let needed = if needs_sync_limit {
             settings.sync_timeout()
         } else {
-            self.timeout_after_failover().unwrap_or_default()
+            let backoff = self.timeout_after_failover().unwrap_or_default();
+            backoff.max(self.election_time())
         };
         needed.max(settings.heartbeat_timeout())
     }
@@ -183,6 +185,21 @@ impl QuorumPeer {
         let last = self.failover.last_failover?;
         let ends_at = last.time + last.timeout * BACKOFF_TIMEOUTS;
         (self.failover.detector.running_time() < ends_at).then_some(last.timeout)
+    }
+
+    /// Whether another voter reports that it [lags](Self::is_lagging).
+    pub(super) fn has_lagging_voter(&self) -> bool {
+        let voters = self.state.membership.quorums().voters().iter();
+        voters
+            .filter_map(|&id| self.failover.detector.current_heartbeat(id))
+            .any(|heartbeat| heartbeat.is_lagging)
+    }
+
+    /// The round trip to the most distant voter.
+    pub(super) fn longest_round_trip(&self) -> Duration {
+        let voters = self.state.membership.quorums().voters().iter();
+        let round_trips = voters.map(|&id| self.failover.detector.round_trip(id));
+        round_trips.max().unwrap_or_default()
     }
 
     /// This server's link on the quorum port to another server.
@@ -223,7 +240,9 @@ impl QuorumPeer {
             timeout: self.announced_timeout(),
             sent_bytes: 0,
             tree_bytes_max: replica.tree_bytes_max,
+            sync_time: self.state.sync_times.median(),
             stance: self.failover.stance,
+            is_lagging: self.is_lagging(replica),
             leader: self.leader(),
             echo: None,
         };
@@ -332,10 +351,12 @@ impl QuorumPeer {
             MemberRole::Leading(leader) if leader.is_serving() => {
                 let bytes_max = replica.memory_shares.unflushed_bytes();
                 let is_full = replica.unflushed.bytes() > bytes_max / 4;
-                is_full.then(|| self.state.settings.heartbeat_timeout())
+                is_full.then(|| self.disk_stall_max())
             }
             // An idle disk can hang unnoticed until a failover needs it.
-            MemberRole::Leading(_) => self.timeout_after_failover(),
+            MemberRole::Leading(_) => self
+                .timeout_after_failover()
+                .map(|backoff| backoff.max(self.disk_stall_max())),
             _ => None,
         };
         let is_log_stalled = stall_max.is_some_and(|limit| self.failover.disk_stall() >= limit);
@@ -378,7 +399,8 @@ impl QuorumPeer {
 
     /// The limit is shorter than the timeout, because the last write comes from the silent leader.
     fn is_disk_stalled(&self) -> bool {
-        self.failover.disk_stall() >= self.state.settings.heartbeat_timeout() / 2
+        let stall = self.failover.disk_stall();
+        !stall.is_zero() && stall >= self.disk_stall_max() / 2
     }
 
     /// Why a running server gets no confirmations, as far as the heartbeats show that.

@@ -31,6 +31,7 @@ mod read_only;
 mod reconfig;
 mod reconfig_in_progress;
 mod sessions;
+mod slowness;
 mod synchronization;
 mod unknown_servers;
 
