@@ -25,7 +25,7 @@ pub(crate) const RECOVERY_TIME: Duration = Duration::from_secs(6);
 
 /// A failure of the leader that closes no connection.
 #[derive(Debug, Clone, Copy)]
-enum LeaderFailure {
+pub(crate) enum LeaderFailure {
     Suspended,
     Isolated,
     ReceivesNothing,
@@ -96,7 +96,7 @@ pub(crate) fn draw_plan(seed: u64, injected_bug: Option<InjectedBug>) -> Simulat
 }
 
 impl Simulation {
-    fn fail_leader(&mut self, failure: LeaderFailure) -> StageResult {
+    pub(crate) fn fail_leader(&mut self, failure: LeaderFailure) -> StageResult {
         let (old, count) = (self.serving_leader()?, self.servers.len());
         match failure {
             LeaderFailure::Suspended => self.suspend_server(old, FAULT_DURATION),

@@ -9,7 +9,7 @@
 //! The module `check` lists the rules that must hold, `plan` the settings that a seed draws,
 //! `faults` the random faults, `mistakes` the operator's mistakes with files, and `incidents` the
 //! losses of data with which simulations end.
-//! `elections`, `failovers`, `stalls` and `targeted_faults` run simulations by a script.
+//! `elections`, `failovers`, `slowness`, `stalls` and `targeted_faults` run simulations by a script.
 //!
 //! A seed repeats its run only if no code draws time or random numbers from elsewhere. So every
 //! `select!` that a simulation reaches in the recipes and the client is `biased`. Two tasks never
@@ -33,6 +33,7 @@ mod real_clients;
 mod schedule;
 mod server;
 mod simulation;
+mod slowness;
 mod stalls;
 mod targeted_faults;
 mod trace;
@@ -45,6 +46,7 @@ pub use faults::{FaultKind, FaultKinds};
 pub use injected::InjectedBug;
 pub use real_clients::RealClients;
 pub use simulation::{SimulationOptions, SimulationReport, run};
+pub use slowness::{check_one_thin_link, check_slow_disks, check_slow_ensemble};
 pub use stalls::check_stalls;
 pub use targeted_faults::{TargetedCase, TargetedOutcome, run_targeted_faults};
 pub use trace::TraceLevel;

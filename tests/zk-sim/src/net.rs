@@ -21,7 +21,7 @@ use crate::schedule::{EventSchedule, Incarnation, SimEvent, SimTime};
 use crate::trace::Trace;
 
 /// Enough for a heartbeat, and too little for the proposal of a write.
-const SHORT_SEGMENT_BYTES_MAX: usize = 70;
+const SHORT_SEGMENT_BYTES_MAX: usize = 79;
 
 /// Number of a connection. Numbers are never used again.
 pub(crate) type ConnNumber = u32;
@@ -193,6 +193,8 @@ pub(crate) struct SimNetwork {
     machines: Vec<MachineState>,
     routes: Vec<Vec<RouteState>>,
     stalled_pipes: BTreeSet<(ConnNumber, ConnSide)>,
+    /// The dials since a script has last cleared them.
+    pub(crate) dials: Vec<ConnPurpose>,
 }
 
 /// The parts of the simulation that the network uses.
@@ -221,6 +223,7 @@ impl SimNetwork {
             machines: (0..indexes).map(machine).collect(),
             routes: vec![vec![RouteState::default(); indexes]; indexes],
             stalled_pipes: BTreeSet::new(),
+            dials: Vec::new(),
         }
     }
 
@@ -299,6 +302,7 @@ impl SimNetwork {
     ) -> ConnNumber {
         let number = u32::try_from(self.conns.len()).expect("fewer than 2^32 connections");
         let incarnation = self.machine(from).incarnation;
+        self.dials.push(purpose);
         self.conns.push(Some(Box::new(SimConn {
             purpose,
             is_answered: false,
@@ -315,10 +319,23 @@ impl SimNetwork {
             pipes: PerSide::default(),
             inputs: PerSide::default(),
         })));
+        // A server learns of a quorum link after TLS and SASL, and of an election link before them.
+        if let ConnPurpose::Quorum { .. } = purpose {
+            self.delay_by_handshakes(net_ctx.now, number);
+        }
         self.enqueue_segment(net_ctx, number, ConnSide::Acceptor, Segment::Open);
+        if let ConnPurpose::Election { .. } = purpose {
+            self.delay_by_handshakes(net_ctx.now, number);
+        }
         let timeout = net_ctx.now + self.plan.dial_timeout;
         net_ctx.schedule.add(timeout, SimEvent::DialTimeout(number));
         number
+    }
+
+    fn delay_by_handshakes(&mut self, now: SimTime, number: ConnNumber) {
+        let end = now + self.plan.handshake_time;
+        let pipe = &mut self.get_mut(number).expect("it is new").pipes.acceptor;
+        pipe.last_arrival_at = pipe.last_arrival_at.max(end);
     }
 
     /// Gives up a dial that has taken too long. Returns `false` if it was already answered.

@@ -32,6 +32,9 @@ const MISTAKE_SEED_SALT: u64 = 0x1057_5eee;
 /// Like [`DISCONNECT_SEED_SALT`], for the simulations whose servers have little memory.
 const MEMORY_SEED_SALT: u64 = 0x3e30_51a7;
 
+/// Like [`DISCONNECT_SEED_SALT`], for the simulations with a small write window.
+const WINDOW_SEED_SALT: u64 = 0x71d0_b17e;
+
 /// The shortest mean time between two uses of a recipe. Shorter times make runs slower and find
 /// little more.
 const THINK_TIME_MIN: Duration = Duration::from_millis(150);
@@ -68,6 +71,8 @@ pub(crate) struct SimulationPlan {
     pub(crate) memory_plans: Vec<MemoryPlan>,
     /// The steps of a turn of the scheduler. With the default, no work of a simulation would pause.
     pub(crate) turn_steps: usize,
+    /// With the default, the random requests would never fill the write window.
+    pub(crate) write_window_bytes_min: usize,
     pub(crate) recent_txns: usize,
     pub(crate) snapshot_txns: u32,
     pub(crate) digest: bool,
@@ -112,7 +117,9 @@ pub(crate) struct DiskPlan {
     pub(crate) snapshots_kept: Option<NonZeroUsize>,
     /// The largest part of the log that is read for a learner, in bytes.
     pub(crate) log_read_bytes_max: usize,
-    /// The mean duration of a sync.
+    /// The fixed part of each sync.
+    pub(crate) sync_time_min: Duration,
+    /// The mean of the random part of each sync.
     pub(crate) sync_time: Duration,
     /// The mean duration of writing a snapshot.
     pub(crate) snapshot_time: Duration,
@@ -127,6 +134,8 @@ pub(crate) struct NetPlan {
     pub(crate) delay_spike_per_mille: u32,
     pub(crate) delay_spike_mean: Duration,
     pub(crate) dial_timeout: Duration,
+    /// The time from a dial until the other server has accepted the handshakes of TLS and SASL.
+    pub(crate) handshake_time: Duration,
     pub(crate) segment_bytes_max: usize,
     /// How often, in thousandths, sent bytes arrive in two segments.
     pub(crate) split_per_mille: u32,
@@ -257,6 +266,7 @@ impl SimulationPlan {
             },
             txn_bytes_max: random.chance(100).then_some(200),
             memory_plans: Vec::new(),
+            write_window_bytes_min: CoreConfig::default().write_window_bytes_min,
             recent_txns: if random.chance(300) {
                 random.index(3)
             } else {
@@ -358,6 +368,15 @@ impl SimulationPlan {
             false => MemoryPlan::new(draw_bytes(16 << 10, 128 << 10)),
         };
         self.memory_plans = (0..SERVERS_MAX).map(draw_plan).collect();
+        self
+    }
+
+    /// Gives a quarter of the simulations a write window that begins with a few writes.
+    pub(crate) fn with_small_write_window(mut self) -> Self {
+        let mut random = Random::new(self.seed ^ WINDOW_SEED_SALT);
+        if random.chance(250) {
+            self.write_window_bytes_min = random.pick(&[512, 2_048]);
+        }
         self
     }
 
@@ -526,6 +545,7 @@ impl DiskPlan {
             log_bytes_max: NonZeroU64::new(log_bytes).filter(|_| random.chance(300)),
             snapshots_kept: NonZeroUsize::new(random.index(3) + 3).filter(|_| random.chance(500)),
             log_read_bytes_max: random.pick(&[1 << 20, 1 << 20, 8 << 10]),
+            sync_time_min: Duration::ZERO,
             sync_time: Duration::from_micros(random.log_uniform(50, 8_000)),
             snapshot_time: Duration::from_micros(random.log_uniform(200, 200_000)),
         }
@@ -540,6 +560,7 @@ impl NetPlan {
             delay_spike_per_mille: random.pick(&[0, 0, 1, 10, 50]),
             delay_spike_mean: tick * narrow_to_u32(random.between(1, 2)) / 2,
             dial_timeout: tick * narrow_to_u32(random.between(1, 5)),
+            handshake_time: Duration::ZERO,
             segment_bytes_max: random.pick(&[64 << 10, 16 << 10, 2 << 10]),
             split_per_mille: random.pick(&[0, 10, 100, 500]),
             unread_bytes_max: random.pick(&[1 << 20, 512 << 10]),

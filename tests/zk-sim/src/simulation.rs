@@ -163,7 +163,7 @@ impl Simulation {
         };
         // The recorded seeds of the injected bugs keep their simulations.
         let plan = match options.injected {
-            None => plan.with_short_memory(),
+            None => plan.with_short_memory().with_small_write_window(),
             Some(_) => plan,
         };
         let mut simulation = Self::from_plan(plan, options.trace);
@@ -372,7 +372,7 @@ impl Simulation {
         }
     }
 
-    fn resume_server(&mut self, no: ServerIndex, incarnation: Incarnation) {
+    pub(crate) fn resume_server(&mut self, no: ServerIndex, incarnation: Incarnation) {
         let server = self.servers.get_mut(usize::from(no));
         let server = server.expect("a server of the simulation");
         if server.incarnation == incarnation {

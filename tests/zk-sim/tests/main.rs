@@ -4,4 +4,5 @@ mod elections;
 mod failovers;
 mod injected;
 mod simulations;
+mod slowness;
 mod targeted_faults;

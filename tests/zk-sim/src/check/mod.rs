@@ -15,6 +15,7 @@
 //! | C11 | a short stall costs no client and no tree; holders stop in time | [`crate::stalls`] |
 //! | C12 | clients see only what a quorum has on disk; it is never lost | `servers`, [`ledger`] |
 //! | C13 | servers destroy no data, and stop only if they must | `volume`, [`crate::incidents`] |
+//! | C14 | slow links and disks cost no election, no dial and no session | [`crate::slowness`] |
 //!
 //! The module [`recipes`] lists the checks of recipes.
 //!

@@ -143,6 +143,23 @@ impl SimClient {
         }
     }
 
+    /// Sends a request until `count` requests have no reply. Returns how often it has sent it.
+    pub(crate) fn fill_pipeline(
+        &mut self,
+        ctx: &mut SimContext,
+        request: &Request,
+        count: usize,
+    ) -> usize {
+        if !matches!(self.state, ClientState::Connected { .. }) {
+            return 0;
+        }
+        let missing = count.saturating_sub(self.pending_requests.len());
+        for _ in 0..missing {
+            self.send(ctx, request.clone());
+        }
+        missing
+    }
+
     /// Restarts the application. It has forgotten its session.
     pub(crate) fn restart_after(&mut self, ctx: &mut SimContext, wait: Duration) {
         self.forget_session();

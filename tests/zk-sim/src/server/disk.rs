@@ -68,7 +68,7 @@ pub(crate) type StorageFailure = Box<dyn std::error::Error>;
 
 #[derive(Debug)]
 pub(crate) struct SimStorage {
-    plan: DiskPlan,
+    pub(crate) plan: DiskPlan,
     worker: StorageWorker<SimStorageHost>,
     /// `None` while the log thread replaces or truncates the history.
     snapshots: Option<SnapshotStore>,
@@ -185,7 +185,8 @@ impl SimStorage {
         let work = self.queued_work.pop_front()?;
         let syncs = 0..work.sync_count();
         self.current_work = Some(work);
-        let takes = syncs.map(|_| random.exponential_delay(self.plan.sync_time));
+        let takes =
+            syncs.map(|_| self.plan.sync_time_min + random.exponential_delay(self.plan.sync_time));
         let takes: Duration = takes.sum();
         Some(self.apply_slowdown(takes))
     }

@@ -154,6 +154,7 @@ fn read_config(plan: &SimulationPlan, file_system: &dyn FileSystem) -> Result<Co
     let mut config = Config::parse(&sources, read_file)?.config;
     config.file = Some(path);
     // No key can make these limits as low as a simulation needs them.
+    config.core.write_window_bytes_min = plan.write_window_bytes_min;
     config.core.turn_steps = plan.turn_steps;
     config.core.long_write_steps = plan.turn_steps.max(100);
     config.storage.zero_chunk_bytes = NonZeroU64::new(4 << 10).expect("not zero");
