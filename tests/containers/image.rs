@@ -351,6 +351,13 @@ async fn a_server_starts_with_the_variables_that_kubernetes_sets_for_services() 
 }
 
 #[tokio::test]
+async fn the_default_limits_are_those_of_the_chart() {
+    let server = server_container_request().start().await.unwrap();
+    let config = exec_script(&server, "cat /conf/zoo.cfg").await;
+    assert!(config.contains("initLimit=10\nsyncLimit=5\n"), "{config}");
+}
+
+#[tokio::test]
 async fn each_variable_of_the_official_image_sets_its_lines() {
     let variables = [
         ("ZOO_TICK_TIME=1500", "tickTime=1500"),
