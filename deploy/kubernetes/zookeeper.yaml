@@ -1,5 +1,6 @@
 # Three servers. deploy/kubernetes/generate writes this file from the chart in deploy/helm.
-# Change both lines `image`, and run `kubectl apply --filename zookeeper.yaml`. Clients connect to zookeeper:2181.
+# Change both lines `image`, and run `kubectl apply --filename zookeeper.yaml`. Clients connect to
+# zookeeper-0.zookeeper-headless:2181,zookeeper-1.zookeeper-headless:2181,zookeeper-2.zookeeper-headless:2181
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -108,7 +109,7 @@ subjects:
   - {kind: ServiceAccount, name: zookeeper}
 
 ---
-# Clients connect to this name.
+# One address for all servers that are ready.
 apiVersion: v1
 kind: Service
 metadata:

@@ -121,6 +121,7 @@ fn a_dependency_without_helm_scales_and_begins_no_second_history() {
     namespace.apply_parent_chart(3);
     namespace.wait_for_members(THREE);
     let address = namespace.kubectl("get configmap shop --output jsonpath={.data.ZK_SERVER}");
+    assert_eq!(address.split(',').count(), 3, "{address}");
     namespace.zk("shop-zookeeper-0", &format!("--server {address} sync /"));
     let client = WritingClient::start(namespace, ClientKind::Plain);
     check_action(&client, "apply the parent chart with 4 replicas", || {

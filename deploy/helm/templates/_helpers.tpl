@@ -66,6 +66,15 @@ app.kubernetes.io/name: zk-server, app: {{ include "zk-server.fullname" . | quot
 {{ eq .Values.tls.clients "none" | ternary 2181 2281 }}
 {{- end }}
 
+{{- /* The names of the voters. A client that knows them all can avoid a server that hangs. */ -}}
+{{- define "zk-server.connectString" -}}
+{{- $name := include "zk-server.fullname" . -}}
+{{- $domain := printf "%s-headless.%s.svc.%s" $name .Release.Namespace .Values.clusterDomain -}}
+{{- range $index := until (int .Values.replicas) -}}
+{{ if $index }},{{ end }}{{ $name }}-{{ $index }}.{{ $domain }}:{{ include "zk-server.clientPort" $ }}
+{{- end }}
+{{- end }}
+
 {{- define "zk-server.serviceAddress" -}}
 {{- $port := eq .Values.tls.clients "none" | ternary .Values.service.ports.client .Values.service.ports.tls -}}
 {{ include "zk-server.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ $port }}

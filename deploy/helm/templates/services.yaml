@@ -1,7 +1,7 @@
 {{- $name := include "zk-server.fullname" . -}}
 {{- $service := .Values.service -}}
 {{- $ports := include "zk-server.ports" . | fromYamlArray -}}
-# Clients connect to this name.
+# One address for all servers that are ready.
 apiVersion: v1
 kind: Service
 metadata: {{- include "zk-server.metadata" (dict "root" $ "name" $name "annotations" $service.annotations) | nindent 2 }}

@@ -1,5 +1,5 @@
 {{- $name := include "zk-server.fullname" . -}}
-# `helm test` writes an ephemeral znode through the Service.
+# `helm test` writes an ephemeral znode with the connect string of the notes.
 apiVersion: v1
 kind: Pod
 metadata: {{- include "zk-server.metadata" (dict "root" $ "name" (print $name "-test") "annotations" (dict "helm.sh/hook" "test")) | nindent 2 }}
@@ -20,7 +20,7 @@ spec:
           exec zk --waitforconnection create -e -s /helm-test-
       env:
         - name: ZK_SERVER
-          value: {{ include "zk-server.serviceAddress" . }}
+          value: {{ include "zk-server.connectString" . }}
         {{- with include "zk-server.clientEnv" . | trim }}{{ nindent 8 . }}{{ end }}
       {{- include "zk-server.container" . | nindent 6 }}
       {{- with include "zk-server.clientMounts" . | trim }}

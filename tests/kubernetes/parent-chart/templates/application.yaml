@@ -11,7 +11,7 @@ metadata:
   labels: {{- include "zk.labels" . | nindent 4 }}
 data:
   {{- with .Subcharts.zookeeper }}
-  ZK_SERVER: {{ include "zk-server.serviceAddress" . }}
+  ZK_SERVER: {{ include "zk-server.connectString" . }}
   {{- end }}
 ---
 apiVersion: v1
