@@ -12,6 +12,7 @@ use crate::common::{WAIT_MAX, connect, create_persistent, wait_for_value};
 
 /// The exit code of a server that cannot use its data.
 const EXIT_UNUSABLE_DATA: i32 = 3;
+const SILENCE_WARNING: &str = "server 1 accepts connections but does not answer";
 
 #[test]
 fn a_member_with_the_volume_of_another_ensemble_stops_and_keeps_it() {
@@ -75,15 +76,32 @@ fn one_server_becomes_three_although_the_empty_ones_start_first() {
     ensemble.spawn(1);
     wait_for_value("serving", &true, || ensemble.status(1).is_some());
     create_persistent(&mut connect(ensemble.address(1)), "/only-copy", None);
+    ensemble.pause(1);
     ensemble.spawn_each(&[2, 3]);
     for sid in [2, 3] {
+        wait_for_output(&ensemble, sid, SILENCE_WARNING);
+    }
+    ensemble.resume(1);
+    for sid in [2, 3] {
         wait_for_output(&ensemble, sid, "server 1 runs standalone and has data");
-        wait_for_output(&ensemble, sid, "ignoring a vote");
+        assert!(ensemble.status(sid).is_none(), "member {sid} serves");
     }
     ensemble.kill(1);
     fs::write(&config_file, member_config).unwrap();
     ensemble.spawn(1);
     assert_all_serve(&mut ensemble, "/only-copy");
+}
+
+#[test]
+fn two_empty_members_begin_after_a_silent_voter_has_ended() {
+    let mut ensemble = Ensemble::new_secured(&three_members());
+    ensemble.spawn(1);
+    wait_for_output(&ensemble, 1, "waiting for a leader");
+    ensemble.pause(1);
+    ensemble.spawn_each(&[2, 3]);
+    wait_for_output(&ensemble, 2, SILENCE_WARNING);
+    ensemble.kill(1);
+    ensemble.wait_until_serving(&[2, 3], WAIT_MAX);
 }
 
 fn three_members() -> EnsembleSettings {

@@ -172,6 +172,9 @@ pub enum QuorumInput {
     VoterDisconnected(ServerId),
     /// This server could not connect to another server's election port.
     VoterUnreachable(ServerId),
+    /// The probe of one of the [awaited voters](crate::MemberSettings::awaited_voters) has found no
+    /// standalone server with data.
+    NoDataFound(ServerId),
     /// The connection of [`QuorumEffect::Dial`] is open.
     Dialled {
         /// The number in [`QuorumEffect::Dial`].

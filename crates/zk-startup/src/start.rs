@@ -84,7 +84,7 @@ pub struct LoadedServer<O: RecoveryObserver> {
 /// The values with which a member of an ensemble starts.
 #[derive(Debug)]
 pub struct LoadedMember {
-    /// The settings of its roles. If the member is empty, the caller sets `awaited_server`.
+    /// The settings of its roles. If the member is empty, the caller sets `awaited_voters`.
     pub settings: MemberSettings,
     /// Whether it has no transaction, and has never synchronized with a leader.
     pub is_empty: bool,
@@ -365,7 +365,7 @@ fn member_settings(
         epoch_txns_max: MemberSettings::EPOCH_TXNS_MAX,
         history: epochs.history(),
         unused_cluster_id: entropy.unused_cluster_id,
-        awaited_server: None,
+        awaited_voters: Vec::new(),
     }
 }
 

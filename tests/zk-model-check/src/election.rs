@@ -115,7 +115,7 @@ impl Voter {
     fn start(model: &EnsembleModel, server: Server, reachable: &[ServerId]) -> Self {
         let mut voter = Self {
             election: Election::new(ElectionConfig::new(server.id)),
-            guard: HistoryGuard::new(None),
+            guard: HistoryGuard::default(),
             begins_at: None,
             server,
         };

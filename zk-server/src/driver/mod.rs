@@ -366,6 +366,9 @@ impl LoopState {
                 self.handle_input(now, Input::Quorum(input));
             }
             FromPeer::HostsResolved(hosts) => self.handle_input(now, Input::HostsResolved(hosts)),
+            FromPeer::NoDataFound(voter) => {
+                self.handle_input(now, Input::Quorum(QuorumInput::NoDataFound(voter)));
+            }
             FromPeer::PortFailed(error) => return Err(error),
         }
         Ok(())

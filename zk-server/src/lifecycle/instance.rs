@@ -129,6 +129,7 @@ impl ServerInstance {
         let server = Arc::new(server);
         if let (Some(peers), Some(ports)) = (&server.peers, peer_ports) {
             peers.serve(ports);
+            peers.probe_voters(&server, opened.core.awaited_voters());
         }
         let mut metrics = metrics::serve(metrics, &server);
         if server.config.admin.is_enabled {

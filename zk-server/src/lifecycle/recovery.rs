@@ -20,7 +20,7 @@ use crate::clock::ServerClock;
 use crate::error::ServerError;
 use crate::limits::available_memory::check_tree_size;
 use crate::net::ClientPorts;
-use crate::peers::growth::{find_standalone_voter, occupy_election_port};
+use crate::peers::growth::occupy_election_port;
 use crate::stats::{ServerStats, StartupStats, to_millis};
 
 /// Interval between two progress messages during a long recovery.
@@ -51,8 +51,8 @@ pub(crate) fn recover_server(
     if let (Some(member), Some(membership)) = (&mut loaded.member, &config.membership)
         && member.is_empty
     {
-        let probe = find_standalone_voter(membership, &config.client_port);
-        member.settings.awaited_server = Handle::current().block_on(probe);
+        let voters = membership.ensemble.participants().map(|(id, _)| id);
+        member.settings.awaited_voters = voters.filter(|&id| id != membership.id).collect();
     }
     let started = loaded.start(clock.now())?;
     stats.startup.total_time.add(to_millis(start.elapsed()));

@@ -45,7 +45,7 @@ pub async fn query_role(config: &Config) -> io::Result<String> {
     Err(io::Error::new(kind, format!("{host}:{port}: {reason}")))
 }
 
-pub(crate) async fn query_status(
+async fn query_status(
     host: &str,
     port: u16,
     tls: Option<&TlsContext>,
@@ -59,7 +59,15 @@ pub(crate) async fn connect(
     port: u16,
     tls: Option<&TlsContext>,
 ) -> io::Result<MaybeTlsStream> {
-    let stream = TcpStream::connect((host, port)).await?;
+    secure_stream(TcpStream::connect((host, port)).await?, host, tls).await
+}
+
+/// Makes the TLS handshake with a client port, if `tls` is set.
+pub(crate) async fn secure_stream(
+    stream: TcpStream,
+    host: &str,
+    tls: Option<&TlsContext>,
+) -> io::Result<MaybeTlsStream> {
     match tls {
         Some(tls) => Ok(tls.connect_for_probe(host, stream).await?.into()),
         None => Ok(MaybeTlsStream::Plain(stream)),

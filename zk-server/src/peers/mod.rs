@@ -115,6 +115,8 @@ pub(crate) enum FromPeer {
     Quorum(QuorumEvent),
     /// The addresses of the hosts in a reconfig.
     HostsResolved(ResolvedHosts),
+    /// The probe of this voter has found no standalone server with data.
+    NoDataFound(ServerId),
     /// The membership has moved a port of this server, and the new port cannot be opened.
     PortFailed(ServerError),
 }

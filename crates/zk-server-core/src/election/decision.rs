@@ -19,7 +19,9 @@
 //!   after Apache's wait. [`ElectionEffect::SupportLost`] reports it at once, before a timeout
 //!   does.
 //!
-//! An empty candidate waits longer for missing voters, because they may have the only data.
+//! An empty candidate waits longer for missing voters, because they may have the only data. It
+//! cannot win while a voter may run standalone with data. A leader that has begun its epoch is not
+//! empty, so this rule never keeps a server from joining it.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -44,7 +46,15 @@ impl Election {
             initial_vote: looking.initial_vote,
             peers: &self.peers,
         };
-        ballot_box.tally()
+        let tally = ballot_box.tally();
+        let winner = match &tally {
+            Tally::Join { vote, .. } => vote,
+            Tally::Elect { .. } | Tally::Pending => &looking.proposal,
+        };
+        if winner.is_empty() && self.has_awaited_voter(membership) {
+            return Tally::Pending;
+        }
+        tally
     }
 
     /// Counts the votes, and ends the election if it need not wait any longer.

@@ -137,15 +137,6 @@ pub struct HistoryGuard {
 }
 
 impl HistoryGuard {
-    /// Creates a guard without conflicts. `awaited_server` is a voter that is known to have data.
-    #[must_use]
-    pub fn new(awaited_server: Option<ServerId>) -> Self {
-        Self {
-            awaited_server,
-            ..Self::default()
-        }
-    }
-
     /// Whether this server is empty, and another one has the only copy of a history.
     pub(crate) fn awaits_data(&self, own: &OwnHistory) -> bool {
         self.awaited_server.is_some() && own.is_empty

@@ -185,6 +185,8 @@ pub struct Election {
     peers: ElectionPeers,
     /// The servers that this server does not vote for, and when it may vote for them again.
     excluded_leaders: BTreeMap<ServerId, Duration>,
+    /// The voters that may run standalone with data. No empty candidate wins while there is one.
+    awaited_voters: BTreeSet<ServerId>,
     effects: Vec<ElectionEffect>,
 }
 
@@ -237,8 +239,32 @@ impl Election {
             phase: ElectionPhase::Idle,
             peers: ElectionPeers::default(),
             excluded_leaders: BTreeMap::new(),
+            awaited_voters: BTreeSet::new(),
             effects: Vec::new(),
         }
+    }
+
+    /// Prevents the election of an empty candidate, because these voters may have data. The wait
+    /// for a voter ends with [`Election::on_no_data_found`], or with its vote for an empty log.
+    pub(crate) fn await_voters(&mut self, voters: &[ServerId]) {
+        self.awaited_voters.extend(voters);
+    }
+
+    /// Ends the wait for a voter of [`Election::await_voters`].
+    pub(crate) fn on_no_data_found(
+        &mut self,
+        membership: &MembershipState,
+        now: Duration,
+        voter: ServerId,
+    ) {
+        self.awaited_voters.remove(&voter);
+        self.try_decide(membership, now);
+    }
+
+    /// Whether a voter may still run standalone with data.
+    pub(crate) fn has_awaited_voter(&self, membership: &MembershipState) -> bool {
+        let voters = membership.election_quorums().voters();
+        !self.awaited_voters.is_disjoint(voters)
     }
 
     /// Prevents votes for `leader` during the next

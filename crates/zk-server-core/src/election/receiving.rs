@@ -3,8 +3,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use zk_proto::ServerId;
 use zk_proto::quorum::{Notification, ServerState};
+use zk_proto::{ServerId, Zxid};
 
 use super::tally::Tally;
 use super::vote::{Ballot, Vote};
@@ -25,6 +25,9 @@ impl Election {
     ) {
         if from == self.config.me {
             return;
+        }
+        if notification.zxid == Zxid::ZERO {
+            self.awaited_voters.remove(&from);
         }
         let received = Ballot::new(from, notification, conflict);
         let is_other_ensemble = conflict.is_some_and(HistoryConflict::is_other_ensemble);

@@ -98,7 +98,7 @@ impl QuorumPeer {
         now: InputTime,
     ) -> Self {
         let mut member = Self {
-            guard: HistoryGuard::new(state.settings.awaited_server),
+            guard: HistoryGuard::default(),
             election: Election::new(election),
             failover: FailoverState::new(&state.settings, now),
             client_checks: ClientChecks::default(),
@@ -109,6 +109,8 @@ impl QuorumPeer {
             is_synced: false,
             early_learners: BTreeMap::new(),
         };
+        let awaited_voters = &member.state.settings.awaited_voters;
+        member.election.await_voters(awaited_voters);
         if member.state.needs_snapshot {
             // Other servers would take this server's incomplete history for the committed one if it
             // became the leader.
@@ -378,6 +380,11 @@ impl QuorumPeer {
             (QuorumInput::VoterUnreachable(peer), _) => {
                 self.election
                     .on_unreachable(&self.state.membership, monotonic, peer);
+            }
+            (QuorumInput::NoDataFound(voter), _) => {
+                self.election
+                    .on_no_data_found(&self.state.membership, monotonic, voter);
+                self.schedule_read_only(now);
             }
             (QuorumInput::EpochPersisted, role) => {
                 ctx.member.on_epoch_persisted(monotonic);
@@ -791,12 +798,8 @@ impl QuorumPeer {
         self.state.on_recovered(replica, None, now);
         self.state.forget_id_without_data();
         let is_incomplete = self.state.history.is_incomplete;
-        let lacks_data = is_incomplete || self.guard.awaits_data(&self.state.own_history());
-        let read_only_after = self.state.settings.read_only_after.filter(|_| !lacks_data);
-        self.role = MemberRole::Looking(LookingRole {
-            read_only_at: read_only_after.map(|wait| now.monotonic + wait),
-            read_only: None,
-        });
+        self.role = MemberRole::Looking(LookingRole::default());
+        self.schedule_read_only(now);
         self.announce_role(replica, now);
         if let Some(leader) = appointed_leader.filter(|_| !is_incomplete) {
             self.election
@@ -812,6 +815,21 @@ impl QuorumPeer {
         self.election
             .begin(&self.state.membership, now.monotonic, candidate);
         self.perform_election_effects(replica, now);
+    }
+
+    /// Sets the time at which read-only service begins, unless this server may lack data.
+    fn schedule_read_only(&mut self, now: InputTime) {
+        let own = self.state.own_history();
+        let may_lack_data = self.state.history.is_incomplete
+            || self.guard.awaits_data(&own)
+            || own.is_empty && self.election.has_awaited_voter(&self.state.membership);
+        if let MemberRole::Looking(looking) = &mut self.role
+            && let Some(wait) = self.state.settings.read_only_after
+            && looking.read_only.is_none()
+            && !may_lack_data
+        {
+            looking.read_only_at.get_or_insert(now.monotonic + wait);
+        }
     }
 }
 

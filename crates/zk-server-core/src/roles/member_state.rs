@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeSet;
 use alloc::string::ToString as _;
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -76,8 +77,9 @@ pub struct MemberSettings {
     pub history: HistoryStatus,
     /// A random id, for the case that this server leads a history without one.
     pub unused_cluster_id: ClusterId,
-    /// A voter that is known to have data. An empty server then elects no empty leader.
-    pub awaited_server: Option<ServerId>,
+    /// The voters that may run standalone with data. An empty server elects no empty leader until
+    /// each has voted for an empty log, or [its probe](crate::QuorumInput::NoDataFound) has ended.
+    pub awaited_voters: Vec<ServerId>,
 }
 
 impl MemberSettings {

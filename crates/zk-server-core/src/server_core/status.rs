@@ -94,6 +94,15 @@ impl Core {
         }
     }
 
+    /// The [awaited voters](crate::MemberSettings::awaited_voters) with which this server started.
+    #[must_use]
+    pub fn awaited_voters(&self) -> &[ServerId] {
+        match &self.mode {
+            CoreMode::Standalone(_) => &[],
+            CoreMode::Member(member) => &member.state.settings.awaited_voters,
+        }
+    }
+
     /// The open sessions, in order of their ids, the local ones of this server among them.
     pub fn sessions(&self) -> impl Iterator<Item = SessionInfo> + '_ {
         let sessions = self.replica.sessions.iter();

@@ -42,7 +42,7 @@ pub(super) fn distort_settings(injected: InjectedBug, settings: &mut MemberSetti
             // The checks must find the lost writes, and not only the reads from an empty tree.
             settings.read_only_after = None;
         }
-        InjectedBug::StandaloneOverlooked => settings.awaited_server = None,
+        InjectedBug::StandaloneOverlooked => settings.awaited_voters.clear(),
         _ => {}
     }
 }

@@ -248,7 +248,7 @@ impl SimServer {
         settings.read_only_after = plan.read_only_after.filter(|_| !self.has_wrong_volume());
         // The real server finds this out with `srvr`.
         if member.is_empty && ctx.checker.is_first_server_standalone {
-            settings.awaited_server = Some(ServerId(1));
+            settings.awaited_voters = vec![ServerId(1)];
         }
         if let Some(injected) = plan.injected_bug {
             injected::distort_settings(injected, settings);

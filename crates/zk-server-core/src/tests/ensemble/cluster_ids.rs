@@ -57,6 +57,19 @@ impl CoreEnsemble {
         ensemble
     }
 
+    /// Three stopped and empty servers, which start with an unanswered probe of the first one.
+    fn with_silent_voter() -> Self {
+        let mut ensemble = Self::with_old_data(0);
+        ensemble.wipe(ensemble.ids());
+        ensemble.settings.awaited_voters = vec![FIRST];
+        ensemble
+    }
+
+    fn end_probe_and_settle(&mut self, id: ServerId) {
+        self.handle_quorum_input(id, QuorumInput::NoDataFound(FIRST));
+        self.run_for(SETTLE_TIME);
+    }
+
     fn wipe(&mut self, ids: impl IntoIterator<Item = ServerId>) {
         for id in ids {
             self.kill(id);
@@ -193,7 +206,7 @@ fn empty_members_wait_for_the_only_copy_and_elect_it() {
     let mut ensemble = CoreEnsemble::with_old_data(0);
     ensemble.disk_mut(FIRST).status.tag.as_mut().unwrap().stage = HistoryStage::Unreplicated;
     ensemble.wipe([SECOND, THIRD]);
-    ensemble.settings.awaited_server = Some(FIRST);
+    ensemble.settings.awaited_voters = vec![FIRST];
     ensemble.start_and_settle([SECOND, THIRD]);
     ensemble.assert_nobody_serves();
     ensemble.start_and_settle([FIRST]);
@@ -255,11 +268,44 @@ fn a_power_cut_at_any_step_of_the_first_start_leaves_one_id() {
 fn empty_members_stop_waiting_if_the_awaited_server_is_empty_too() {
     let mut ensemble = CoreEnsemble::with_old_data(0);
     ensemble.wipe(ensemble.ids());
-    ensemble.settings.awaited_server = Some(FIRST);
+    ensemble.settings.awaited_voters = vec![FIRST];
     ensemble.start_and_settle([SECOND, THIRD]);
-    ensemble.settings.awaited_server = None;
+    ensemble.settings.awaited_voters.clear();
     ensemble.start_and_settle([FIRST]);
     ensemble.assert_all_have("/");
+}
+
+#[test]
+fn empty_members_elect_a_leader_once_a_quorum_has_found_no_data() {
+    for order in [[SECOND, THIRD], [THIRD, SECOND]] {
+        let mut ensemble = CoreEnsemble::with_silent_voter();
+        ensemble.start_and_settle(order);
+        for id in order {
+            ensemble.assert_nobody_serves();
+            ensemble.end_probe_and_settle(id);
+        }
+        assert_eq!(order.map(|id| ensemble.core(id).is_serving()), [true; 2]);
+    }
+}
+
+#[test]
+fn a_silent_voter_does_not_delay_joining_a_leader_without_transactions() {
+    let mut ensemble = CoreEnsemble::with_leader(5, 0);
+    ensemble.kill(FIRST);
+    ensemble.wipe([SECOND]);
+    ensemble.settings.awaited_voters = vec![FIRST];
+    ensemble.start_and_run(SECOND, TICK * 3);
+    assert!(ensemble.core(SECOND).is_serving());
+}
+
+#[test]
+fn an_empty_member_serves_read_only_clients_only_after_its_probes() {
+    let mut ensemble = CoreEnsemble::with_silent_voter();
+    ensemble.settings.read_only_after = Some(TICK);
+    ensemble.start_and_settle([SECOND]);
+    assert!(!ensemble.core(SECOND).is_serving());
+    ensemble.end_probe_and_settle(SECOND);
+    assert!(ensemble.core(SECOND).is_serving());
 }
 
 #[test]

@@ -168,7 +168,7 @@ impl CoreEnsemble {
                 epoch_txns_max: MemberSettings::EPOCH_TXNS_MAX,
                 history: HistoryStatus::default(),
                 unused_cluster_id: ClusterId(0),
-                awaited_server: None,
+                awaited_voters: Vec::new(),
             },
             faults: InjectedFaults::default(),
             now: InputTime {
