@@ -145,6 +145,14 @@ impl ServerDriver {
                 () = &mut timer, if armed.is_some() => armed = None,
                 () = ready(()), if has_work => {}
             }
+            // An arm can starve all later ones, so each iteration also serves the other sources.
+            let has_skipped_queries = from_disk.is_some()
+                || from_election.is_some()
+                || from_peer.is_some()
+                || from_leader.is_some();
+            if has_skipped_queries && let Ok(query) = queries.try_recv() {
+                query(&mut state.core);
+            }
             if shares_thread || has_work {
                 yield_now().await;
             }

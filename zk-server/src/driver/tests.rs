@@ -102,6 +102,20 @@ async fn an_idle_loop_does_not_wake_up_after_years() {
     );
 }
 
+#[tokio::test]
+async fn an_iteration_that_storage_has_begun_also_answers_a_query() {
+    let mut driver = standalone_driver(ServerClock::start()).await;
+    let (to_loop, from_storage) = mpsc::unbounded_channel();
+    driver.from_storage = from_storage;
+    // This message makes the first iteration the last one.
+    let failure = FromStorage::Failed(ServerError::UnexpectedExit("the disk"));
+    to_loop.send(failure).unwrap();
+    let server = Arc::clone(&driver.server);
+    let (answer, result) = futures::future::join(server.query_core(|_| ()), driver.run()).await;
+    assert!(result.is_err());
+    assert_eq!(answer, Some(()));
+}
+
 /// Repeats a query to the core until the answer is yes.
 async fn wait_until(server: &ServerContext, matches: fn(&Core) -> bool) {
     while !server.query_core(matches).await.unwrap() {}
