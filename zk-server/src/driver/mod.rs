@@ -55,8 +55,8 @@ const MESSAGES_PER_ITERATION: usize = 256;
 /// While writes wait for the audit log, the loop checks this often whether they may continue.
 const AUDIT_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Time for which a stopping member waits for outstanding transactions. Without a quorum, they
-/// would never be committed.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+/// would never be committed. A write can need two round trips of 300 ms and two syncs of 1 s.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The loop and the state that it owns.
 pub(crate) struct ServerDriver {
