@@ -40,7 +40,8 @@ const LOGIN_BYTES_MAX: usize = 4096;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// When a browser loads the page again, it leaves and returns within this time.
 const RELOAD_GRACE_PERIOD: Duration = Duration::from_secs(10);
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Opening a session is a write, so it waits for the links and the disks of a quorum.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct BrowserSessions {
