@@ -25,6 +25,8 @@ use crate::session::CONFIG_PATH;
 /// The highest time limit for a server. A working server answers at once, and the user wants to
 /// know soon which server does not.
 pub(crate) const QUERY_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+/// The highest time limit for opening a session. This needs TLS, a write of a quorum, and SASL.
+const SESSION_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Prints a row for each member. Fails unless the servers are one ensemble that accepts writes.
 pub(crate) async fn print_status(options: &GlobalOptions) -> Result {
@@ -129,7 +131,7 @@ impl EnsembleAccess {
     pub(crate) async fn open_session(&self, address: &Address) -> SurveyResult<Client> {
         let mut builder = ClientBuilder::from_config(self.client_config.clone())
             .servers(address.to_string())
-            .connect_timeout(self.wait_max);
+            .connect_timeout(self.client_config.connect_timeout.min(SESSION_WAIT_MAX));
         for (scheme, auth) in self.logins.clone() {
             builder = builder.auth(scheme, auth);
         }

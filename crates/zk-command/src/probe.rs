@@ -10,8 +10,10 @@ use zk_client::HostPort;
 use crate::error::CliError;
 use crate::security::Connector;
 
-/// The time limit for a server to accept a connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time limit for DNS, TCP and TLS, which can need four round trips of 300 ms.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time limit for the alert with which a server refuses a client.
+const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of the connection attempts.
 #[derive(Debug)]
@@ -57,7 +59,7 @@ pub(crate) async fn probe_servers(connector: &Connector, hosts: &[HostPort]) -> 
     let tries = hosts.iter().map(async |host| {
         let (what, failed) =
             match timeout(CONNECT_TIMEOUT, connector.connect(&host.host, host.port)).await {
-                Ok(Ok(stream)) => match timeout(CONNECT_TIMEOUT, find_tls_refusal(stream)).await {
+                Ok(Ok(stream)) => match timeout(REFUSAL_TIMEOUT, find_tls_refusal(stream)).await {
                     Ok(Some(refusal)) => (refusal, Some(ProbeFailure::Tls)),
                     _ => ("accepts connections, but opens no session".to_owned(), None),
                 },

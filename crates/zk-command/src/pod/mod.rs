@@ -26,8 +26,10 @@ use crate::options::GlobalOptions;
 use files::PodFiles;
 use names::{ChartNames, PodId, PodIds};
 
-/// The time limit for a request to another pod, a server or the Kubernetes API.
+/// The time limit for a request to another pod or to the Kubernetes API.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// This also limits the wait for a session and for each reply. Both can need the disks of a quorum.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The chart sets the variables of these options.
@@ -83,7 +85,7 @@ pub(crate) async fn run(options: &GlobalOptions, args: PodArgs) -> Result<(), Cl
         names: args.names,
         files: args.files,
         options: GlobalOptions {
-            timeout: REQUEST_TIMEOUT,
+            timeout: SESSION_TIMEOUT,
             ..options.clone()
         },
     };
