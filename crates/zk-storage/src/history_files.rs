@@ -9,7 +9,7 @@
 use std::path::Path;
 
 use zk_proto::Zxid;
-use zk_proto::quorum::{EpochStart, HistoryStage, HistoryStatus, HistoryTag, Lineage};
+use zk_proto::quorum::{ClusterId, EpochStart, HistoryStage, HistoryStatus, HistoryTag, Lineage};
 
 use crate::directories::DataDirectories;
 use crate::error::IoContext;
@@ -44,15 +44,22 @@ fn read_tag_in(dirs: &DataDirectories, dir: &Path) -> Result<Option<HistoryTag>,
 }
 
 pub(crate) fn write_tag(dirs: &DataDirectories, tag: &HistoryTag) -> Result<(), IoError> {
-    let (name, text) = (names::CLUSTER_ID_FILE, format_tag(tag));
+    let name = names::CLUSTER_ID_FILE;
+    // The copy only shows the final id. Each election changes the tag, and waits for these syncs.
+    let is_copy_outdated = dirs.log_dir != dirs.snap_dir
+        && read_final_id(dirs, &dirs.log_dir) != tag.is_final().then_some(tag.id);
     // A crash must not leave two different ids.
-    if dirs.log_dir != dirs.snap_dir
-        && atomic::remove_if_exists(&*dirs.fs, &dirs.log_dir.join(name))?
-    {
+    if is_copy_outdated && atomic::remove_if_exists(&*dirs.fs, &dirs.log_dir.join(name))? {
         dirs.sync_log_dir()?;
     }
-    dirs.replace_file(&dirs.snap_dir, name, text.as_bytes())?;
-    tag_log_dir(dirs, Some(tag))
+    dirs.replace_file(&dirs.snap_dir, name, format_tag(tag).as_bytes())?;
+    tag_log_dir(dirs, is_copy_outdated.then_some(tag))
+}
+
+/// A corrupt id counts as none.
+fn read_final_id(dirs: &DataDirectories, dir: &Path) -> Option<ClusterId> {
+    let tag = read_tag_in(dirs, dir).ok()??;
+    tag.is_final().then_some(tag.id)
 }
 
 pub(crate) fn remove_tag(dirs: &DataDirectories) -> Result<(), IoError> {
@@ -74,10 +81,9 @@ pub(crate) fn tag_log_dir(dirs: &DataDirectories, tag: Option<&HistoryTag>) -> R
 
 /// Rejects a log directory of another history. A corrupt id proves nothing.
 pub(crate) fn check_same_history(dirs: &DataDirectories) -> Result<(), OpenError> {
-    let final_tag = |dir| read_tag_in(dirs, dir).ok()?.filter(|tag| tag.is_final());
     if dirs.log_dir != dirs.snap_dir
-        && let (Some(data), Some(logs)) = (final_tag(&dirs.snap_dir), final_tag(&dirs.log_dir))
-        && data.id != logs.id
+        && let Some(data_id) = read_final_id(dirs, &dirs.snap_dir)
+        && read_final_id(dirs, &dirs.log_dir).is_some_and(|log_id| log_id != data_id)
     {
         return Err(OpenError::MixedHistories {
             snap_dir: dirs.snap_dir.clone(),
