@@ -35,6 +35,10 @@ use crate::{LeaveReason, QuorumEffect, QuorumLink, QuorumWarning};
 /// The size of a PROPOSAL without its record.
 const PROPOSAL_OVERHEAD_BYTES: usize = 20;
 
+/// Before the first proposal of an epoch, a follower may store its cluster id twice, and its
+/// membership.
+const SYNCS_BEFORE_FIRST_PROPOSAL: u32 = 11;
+
 #[derive(Debug)]
 pub(super) struct BroadcastState {
     pub(super) sequencer: TxnSequencer,
@@ -161,7 +165,7 @@ impl Leader {
             ctx.member.append_to_log(ctx.replica, zxid, record);
         }
         let packets = packets.freeze();
-        let deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
+        let deadline = ctx.now.monotonic + ack_timeout(ctx.member, first);
         for (&link, learner) in &mut self.learners {
             if learner.receives_broadcast() && !learner.is_observer {
                 learner.oldest_unacked.get_or_insert((first, deadline));
@@ -583,6 +587,15 @@ impl Leader {
         self.send_pings(ctx);
         Ok(())
     }
+}
+
+/// How long a follower may take to acknowledge a proposal.
+fn ack_timeout(member: &MemberState, zxid: Zxid) -> Duration {
+    let timeout = member.settings.sync_timeout();
+    if zxid.counter() > 1 {
+        return timeout;
+    }
+    timeout + timeout.min(member.sync_times.median() * SYNCS_BEFORE_FIRST_PROPOSAL)
 }
 
 struct ForwardedRequest {

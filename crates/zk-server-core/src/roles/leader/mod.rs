@@ -498,6 +498,8 @@ impl Leader {
 
     /// Continues after the new epoch was written to the disk.
     pub(crate) fn on_epoch_persisted(&mut self, ctx: &mut RoleContext<'_>) -> RoleResult {
+        // Like Apache's leader, this one waits for `initLimit` in each stage.
+        self.deadline = ctx.now.monotonic + ctx.member.settings.init_timeout();
         match self.stage {
             LeaderStage::WritingAcceptedEpoch => {
                 self.stage = LeaderStage::AwaitingEpochAcks(EpochAcks {

@@ -87,3 +87,23 @@ fn only_repeated_slow_syncs_of_every_quorum_delay_a_failover() {
         assert_ne!(ensemble.leader(), leader);
     }
 }
+
+#[test]
+fn only_the_first_proposal_on_slow_disks_may_take_longer_than_sync_limit() {
+    let mut ensemble = CoreEnsemble::with_default_times(3, 0);
+    let leader = ServerId(2);
+    ensemble.faults.hanging_disk = Some(leader);
+    ensemble.kill(ServerId(3));
+    ensemble.run_for(SECOND * 2);
+    ensemble.faults.hanging_disk = None;
+    ensemble.handle_quorum_input(leader, QuorumInput::EpochPersisted);
+    ensemble.run_for(SECOND);
+    ensemble.roles_left.clear();
+    for is_first in [true, false] {
+        ensemble.faults.slow_disks = true;
+        ensemble.connect_with_request(leader, connect_request(40_000));
+        ensemble.run_for(SECOND * 13);
+        assert_eq!(ensemble.roles_left.is_empty(), is_first);
+        ensemble.resume_disks();
+    }
+}
