@@ -71,7 +71,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         |c| Millis(&mut c.quorum.failover_timeout),
         "Milliseconds without a heartbeat after which the followers replace their leader, at least \
          50. All members use the longest of their values. With 0, or while Apache's server is a \
-         member, the timeout is `syncLimit`.",
+         member, the timeout is `syncLimit`. Slow disks lengthen it to eight of their syncs.",
     ),
     ensemble_key("localSessionsEnabled", File, Bool).field(
         |c| Switch(&mut c.quorum.has_local_sessions),
