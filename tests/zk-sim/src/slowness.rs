@@ -153,11 +153,15 @@ impl Simulation {
 
     /// TCP rarely shares a link equally, so one follower falls behind the other.
     fn wait_for_slower_follower(&mut self) -> StageResult {
-        self.narrow_one_link(self.ctx.plan.voters, SHARED_BYTES_PER_MS * 3 / 5)?;
+        let (value_bytes, percent) = self.ctx.random.pick(&[(100_000, 60), (500_000, 75)]);
+        self.narrow_one_link(self.ctx.plan.voters, SHARED_BYTES_PER_MS * percent / 100)?;
         self.ctx.net.dials.clear();
-        self.run_burst(SINGLE_WRITER)?;
+        self.run_burst(Burst {
+            value_bytes,
+            ..SINGLE_WRITER
+        })?;
         self.require_no_dial()?;
-        self.run_until_settled()
+        self.run_for(BURST_DURATION)
     }
 
     /// The learner disconnects its clients, and they move to other servers.

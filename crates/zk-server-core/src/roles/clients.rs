@@ -71,7 +71,7 @@ impl QuorumPeer {
 
     /// Passes the confirmations to the write window.
     pub(crate) fn update_write_window(&self, replica: &mut Replica, now: InputTime) {
-        let period = || self.write_window_period();
+        let period = || (!self.has_lagging_voter()).then(|| self.write_window_period());
         let window = &mut replica.write_window;
         let has_opened = window.update(now.monotonic, self.state.confirmed_at, period);
         if has_opened {
@@ -82,9 +82,6 @@ impl QuorumPeer {
     /// Twice the time that a confirmation should take: a queue of a sixth of a tick in each of its
     /// round trips. That is short enough for the shortest session, which has two ticks.
     fn write_window_period(&self) -> Duration {
-        if self.has_lagging_voter() {
-            return Duration::ZERO;
-        }
         let tick = self.state.settings.tick;
         // Heartbeats also wait in the queues of routers, which the writes fill.
         let round_trip = self.longest_round_trip().min(tick / 5) + tick / 6;

@@ -7,7 +7,7 @@ pub(super) const SYNCS_PER_EPOCH_WRITE: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct SyncTimes {
-    /// When the disk began its present write.
+    /// When the disk began its present write, or completed its last one.
     began_at: Duration,
     /// The last completed syncs, the newest first.
     recent: [Duration; 3],
@@ -26,6 +26,11 @@ impl SyncTimes {
             self.recent = [time, newest, second];
         }
         self.began_at = now;
+    }
+
+    /// How long no write has begun or ended.
+    pub(super) const fn age(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.began_at)
     }
 
     /// The median of the last syncs, so that a single stall does not count.

@@ -22,9 +22,6 @@ pub(crate) const WRITE_WINDOW_BYTES_MIN: usize = 64 << 10;
 /// The headers of a transaction, of its proposal and of its commit.
 const WRITE_OVERHEAD_BYTES: usize = 84;
 
-/// The longest write that may use the reserve.
-const SHORT_WRITE_BYTES_MAX: usize = 4 << 10;
-
 /// With several confirmations in flight, the links stay busy while the server waits for one.
 const CONFIRMATIONS_PER_WINDOW: usize = 4;
 
@@ -37,6 +34,8 @@ pub(crate) struct WriteWindow {
     requested: TimedBytes,
     /// The recently confirmed bytes, by the time until which they count.
     confirmed: TimedBytes,
+    /// Confirmed bytes that still fill the window: see [`update`](Self::update).
+    debt_bytes: usize,
     /// The bytes that have passed the window since it became full.
     reserve_bytes_used: usize,
 }
@@ -48,23 +47,26 @@ impl WriteWindow {
             unrequested_bytes: 0,
             requested: TimedBytes::default(),
             confirmed: TimedBytes::default(),
+            debt_bytes: 0,
             reserve_bytes_used: 0,
         }
     }
 
     /// Whether further writes have to wait.
     pub(crate) const fn is_full(&self) -> bool {
-        self.unrequested_bytes + self.requested.total > self.bytes_max()
+        self.unrequested_bytes + self.requested.total + self.debt_bytes > self.bytes_max()
     }
 
-    /// Whether the only write of a session may pass the full window.
+    /// Whether the only write of a session may pass the full window. It may take half of the
+    /// remaining reserve, so that shorter writes still find room.
     pub(crate) const fn has_reserve_for(&self, request_bytes: usize) -> bool {
-        request_bytes <= SHORT_WRITE_BYTES_MAX && self.reserve_bytes_used < self.bytes_min
+        self.reserve_bytes_used + 2 * request_bytes < self.bytes_min
     }
 
     /// Whether the server should request a confirmation at once.
-    pub(crate) const fn needs_confirmation(&self) -> bool {
+    pub(crate) fn needs_confirmation(&self) -> bool {
         self.unrequested_bytes > self.bytes_max() / CONFIRMATIONS_PER_WINDOW
+            || self.debt_bytes > 0 && self.requested.entries.is_empty()
     }
 
     pub(crate) const fn on_submitted(&mut self, request_bytes: usize) {
@@ -76,7 +78,7 @@ impl WriteWindow {
     }
 
     pub(crate) fn on_confirmation_requested(&mut self, now: Duration) {
-        if self.unrequested_bytes > 0 {
+        if self.unrequested_bytes > 0 || self.needs_confirmation() {
             self.requested.push(now, self.unrequested_bytes);
             self.unrequested_bytes = 0;
         }
@@ -84,18 +86,25 @@ impl WriteWindow {
 
     /// Handles the confirmation of the requests up to `confirmed_at`. Returns whether a full
     /// window has opened.
+    ///
+    /// Without a `period`, a confirmation frees only the minimum, and the rest needs further ones.
+    /// So a long write is followed by a pause.
     pub(crate) fn update(
         &mut self,
         now: Duration,
         confirmed_at: Duration,
-        period: impl Fn() -> Duration,
+        period: impl Fn() -> Option<Duration>,
     ) -> bool {
         let was_full = self.is_full();
         while self.confirmed.pop_due(now).is_some() {}
         while let Some((requested_at, bytes)) = self.requested.pop_due(confirmed_at) {
-            let counts_until = requested_at + period();
-            if counts_until > now {
-                self.confirmed.push(counts_until, bytes);
+            let Some(period) = period() else {
+                self.debt_bytes = (self.debt_bytes + bytes).saturating_sub(self.bytes_min);
+                continue;
+            };
+            self.debt_bytes = 0;
+            if requested_at + period > now {
+                self.confirmed.push(requested_at + period, bytes);
             }
         }
         let has_opened = was_full && !self.is_full();

@@ -13,7 +13,11 @@ const SYNCS_PER_ELECTION: u32 = 4 * SYNCS_PER_EPOCH_WRITE;
 
 impl QuorumPeer {
     /// The time that the disks would need for an election, according to their completed syncs.
-    pub(super) fn election_time(&self) -> Duration {
+    /// Disks that have been idle for `syncLimit` count as fast again.
+    pub(super) fn election_time(&self, now: Duration) -> Duration {
+        if self.state.sync_times.age(now) > self.state.settings.sync_timeout() {
+            return Duration::ZERO;
+        }
         self.election_time_with(self.state.sync_times.median())
     }
 

@@ -158,7 +158,7 @@ impl QuorumPeer {
     }
 
     /// The timeout that this server announces. ADR 25 has the reason for each case.
-    fn announced_timeout(&mut self) -> Duration {
+    fn announced_timeout(&mut self, now: Duration) -> Duration {
         let last_failover = self.failover.last_failover;
         let follows_failover =
             last_failover.is_some_and(|last| last.epoch + 1 == self.state.current_epoch);
@@ -175,7 +175,7 @@ impl QuorumPeer {
             settings.sync_timeout()
         } else {
             let backoff = self.timeout_after_failover().unwrap_or_default();
-            backoff.max(self.election_time())
+            backoff.max(self.election_time(now))
         };
         needed.max(settings.heartbeat_timeout())
     }
@@ -237,7 +237,7 @@ impl QuorumPeer {
         self.failover.stance = self.stance(replica);
         let template = Heartbeat {
             sent_at: self.failover.detector.running_time(),
-            timeout: self.announced_timeout(),
+            timeout: self.announced_timeout(replica.scheduler.now()),
             sent_bytes: 0,
             tree_bytes_max: replica.tree_bytes_max,
             sync_time: self.state.sync_times.median(),

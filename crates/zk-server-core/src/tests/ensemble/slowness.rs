@@ -34,11 +34,18 @@ fn writes_wait_while_no_quorum_receives_them_and_then_continue() {
     for server in [ServerId(1), ServerId(3)] {
         let mut ensemble = CoreEnsemble::with_default_times(3, 0);
         let mut client = ensemble.connect(server);
+        let mut other = ensemble.connect(server);
         // An earlier burst says nothing about the links of today.
         assert_eq!(ensemble.send_burst(&mut client, 20), 0);
         ensemble.run_for(SECOND * 2);
         ensemble.lose_data_between(&ensemble.ids(), &ensemble.ids());
         assert_eq!(ensemble.send_burst(&mut client, 20), 1);
+        let bytes = ensemble.core(server).in_flight_bytes();
+        ensemble.send(&mut other, create_request("/short"));
+        assert!(
+            ensemble.core(server).in_flight_bytes() > bytes,
+            "a short write passes"
+        );
         ensemble.heal_routes();
         ensemble.run_for(SECOND);
         assert!(ensemble.find_reply(&client, Xid(client.xid)).is_some());
@@ -71,15 +78,21 @@ fn a_server_without_confirmations_accepts_clients_only_while_it_applies_commits(
 }
 
 #[test]
-fn only_repeated_slow_syncs_of_every_quorum_delay_a_failover() {
-    for (slow_count, sync_count, is_delayed) in [(2, 2, true), (1, 3, false), (3, 1, false)] {
+fn only_recent_and_repeated_slow_syncs_of_every_quorum_delay_a_failover() {
+    for (slow_count, sync_count, idle_seconds, is_delayed) in [
+        (2, 2, 1, true),
+        (2, 2, 11, false),
+        (1, 3, 1, false),
+        (3, 1, 1, false),
+    ] {
         let mut ensemble = CoreEnsemble::with_default_times(3, 0);
-        let (leader, mut client) = ensemble.connect_to_leader();
+        let leader = ensemble.leader();
+        let mut client = ensemble.connect_with_request(leader, connect_request(40_000));
         let slow = &ensemble.ids()[..slow_count];
         for _ in 0..sync_count {
             ensemble.write_slowly(&mut client, slow, SECOND / 4);
         }
-        ensemble.run_for(SECOND / 4);
+        ensemble.run_for(SECOND * idle_seconds);
         ensemble.freeze(leader);
         ensemble.run_for(FAILOVER_TIME);
         assert_eq!(ensemble.roles_left.is_empty(), is_delayed);
