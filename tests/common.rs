@@ -17,6 +17,8 @@ use zk_tests::{
 
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(60);
 pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+/// The `syncLimit` of a test that waits for it.
+pub(crate) const SHORT_SYNC_LIMIT: Duration = Duration::from_secs(2);
 
 #[track_caller]
 pub(crate) fn connect(address: SocketAddr) -> RawClient {

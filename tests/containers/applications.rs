@@ -10,7 +10,7 @@ use zk_client::Client;
 use zk_recipes::{ConfigStore, Queue};
 use zk_testkit::container::Container;
 
-use crate::common::{WAIT_TIMEOUT, ensemble_builder, start_zk_command, wait_until};
+use crate::common::{WAIT_TIMEOUT, short_tick_ensemble_builder, start_zk_command, wait_until};
 
 /// The lines that applications have printed.
 async fn printed_lines(applications: &[Container]) -> BTreeSet<String> {
@@ -23,7 +23,7 @@ async fn printed_lines(applications: &[Container]) -> BTreeSet<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_item_of_a_queue_is_lost_when_its_consumers_fail() {
-    let ensemble = ensemble_builder().start().await.unwrap();
+    let ensemble = short_tick_ensemble_builder().start().await.unwrap();
     let client = ensemble.client().await.unwrap();
     let queue = Queue::new(&client, "/queue");
     let items: BTreeSet<_> = (0..3000).map(|item| format!("item {item}")).collect();
@@ -60,7 +60,7 @@ async fn no_item_of_a_queue_is_lost_when_its_consumers_fail() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_of_a_group_that_fail_leave_it_and_come_back() {
-    let ensemble = ensemble_builder().start().await.unwrap();
+    let ensemble = short_tick_ensemble_builder().start().await.unwrap();
     let client = ensemble.client().await.unwrap();
     let killed = start_zk_command(&ensemble, &["group", "join", "/group", "a"]).await;
     let paused = start_zk_command(&ensemble, &["group", "join", "/group", "b"]).await;
@@ -85,7 +85,7 @@ async fn count_members(client: &Client) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failed_members_of_a_barrier_do_not_block_the_others() {
-    let ensemble = ensemble_builder().start().await.unwrap();
+    let ensemble = short_tick_ensemble_builder().start().await.unwrap();
     let join = ["barrier", "join", "--members", "4", "/barrier", "--"];
     let healthy = start_zk_command(&ensemble, &[&join[..], &["true"]].concat()).await;
     let work = [&join[..], &["sh", "-c", "echo entered; exec sleep 1000"]].concat();
@@ -113,7 +113,7 @@ async fn failed_members_of_a_barrier_do_not_block_the_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscriber_that_was_disconnected_gets_the_latest_configuration() {
-    let ensemble = ensemble_builder().start().await.unwrap();
+    let ensemble = short_tick_ensemble_builder().start().await.unwrap();
     let client = ensemble.client().await.unwrap();
     let store = ConfigStore::<u32>::new(&client, "/config");
     store.publish(&1).await.unwrap();

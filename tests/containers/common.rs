@@ -56,7 +56,7 @@ pub(crate) async fn exec_script(container: &ContainerAsync<impl Image>, script: 
     output.trim_end().to_owned()
 }
 
-/// An ensemble of the tested image, or of the one in `ZK_TESTS_IMAGE`. A tick takes a second.
+/// An ensemble of the tested image, or of the one in `ZK_TESTS_IMAGE`.
 pub(crate) fn ensemble_builder() -> Builder {
     let image = std::env::var("ZK_TESTS_IMAGE").unwrap_or_else(|_| image_name().to_owned());
     let (name, tag) = image.rsplit_once(':').unwrap_or((&image, IMAGE_TAG));
@@ -64,8 +64,12 @@ pub(crate) fn ensemble_builder() -> Builder {
     Ensemble::builder()
         .image(name, tag)
         .network_tools_image(image_name(), IMAGE_TAG)
-        .env("ZOO_TICK_TIME", "1000")
         .env("SERVER_JVMFLAGS", &super_user)
+}
+
+/// An ensemble with a tick of one second, for a test that waits until sessions expire.
+pub(crate) fn short_tick_ensemble_builder() -> Builder {
+    ensemble_builder().env("ZOO_TICK_TIME", "1000")
 }
 
 pub(crate) async fn wait_until(what: &str, is_true: impl AsyncFn() -> bool) {

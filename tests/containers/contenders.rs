@@ -7,7 +7,7 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 use zk_testkit::container::{Container, Ensemble};
 
-use crate::common::{WAIT_TIMEOUT, ensemble_builder, start_zk_command, uptime_seconds};
+use crate::common::{WAIT_TIMEOUT, short_tick_ensemble_builder, start_zk_command, uptime_seconds};
 
 /// Prints `held TOKEN TIME`. If zk stops the command because the lock may be lost, the command
 /// prints `ended TOKEN TIME`. The time is in seconds since the start of the host.
@@ -72,7 +72,7 @@ async fn find_holder_event(contender: &Container, word: &str) -> Option<HolderEv
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_passes_on_when_its_holder_is_killed_paused_or_disconnected() {
-    let ensemble = ensemble_builder().start().await.unwrap();
+    let ensemble = short_tick_ensemble_builder().start().await.unwrap();
     let mut contests = Vec::new();
     for (recipe, path) in [
         (&["lock"][..], "/lock"),

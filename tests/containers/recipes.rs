@@ -17,7 +17,8 @@ use zk_testkit::container::testcontainers::core::Mount;
 use zk_testkit::container::{Container, Ensemble};
 
 use crate::common::{
-    WAIT_TIMEOUT, app_container_request, ensemble_builder, run_command, uptime_seconds, wait_until,
+    WAIT_TIMEOUT, app_container_request, run_command, short_tick_ensemble_builder, uptime_seconds,
+    wait_until,
 };
 
 /// Everything that has one holder at a time.
@@ -47,7 +48,7 @@ const CACHED_VALUE_NAMES: [&str; 3] = ["node", "config", "shared"];
 #[tokio::test(flavor = "multi_thread")]
 async fn recipes_survive_contenders_that_are_killed_paused_and_disconnected() {
     let ttl = "-Dzookeeper.extendedTypesEnabled=true -Dznode.container.checkIntervalMs=500";
-    let ensemble = ensemble_builder()
+    let ensemble = short_tick_ensemble_builder()
         .env("JVMFLAGS", ttl)
         .start()
         .await

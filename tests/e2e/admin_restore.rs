@@ -85,7 +85,7 @@ fn start_and_back_up(
     let settings = settings
         .set("minSessionTimeout", "600000")
         .set("maxSessionTimeout", "600000");
-    let ensemble = start(&settings.set("tickTime", "2000").with_admin_server());
+    let ensemble = start(&settings.with_admin_server());
     let mut client = connect(ensemble.address(1));
     create_persistent(&mut client, "/before", None);
     client

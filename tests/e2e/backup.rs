@@ -14,7 +14,7 @@ use super::securing::prepare_curl;
 use crate::common::{SESSION_TIMEOUT, WAIT_MAX, connect, create_persistent};
 
 fn ensemble_settings() -> EnsembleSettings {
-    EnsembleSettings::new(&[ServerKind::Ours; 3]).set("syncLimit", "50")
+    EnsembleSettings::new(&[ServerKind::Ours; 3])
 }
 
 fn read_page() -> GuidePage {

@@ -25,7 +25,7 @@ fn read_page() -> GuidePage {
 /// Three members of this kind. The fourth server is no member.
 fn three_of_four(kind: ServerKind) -> EnsembleSettings {
     let settings = EnsembleSettings::new(&[kind; 3]).with_reconfig_enabled();
-    settings.set("tickTime", "2000").with_joining_member(kind)
+    settings.with_joining_member(kind)
 }
 
 #[track_caller]

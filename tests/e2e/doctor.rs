@@ -105,7 +105,7 @@ fn assert_ensemble_fails(servers: &[SocketAddr], text: &str) {
 
 /// With these times, a busy machine causes no election.
 pub(crate) fn three_members(kind: ServerKind) -> EnsembleSettings {
-    EnsembleSettings::new(&[kind; 3]).with_shipped_times()
+    EnsembleSettings::new(&[kind; 3])
 }
 
 #[test]
@@ -215,7 +215,7 @@ fn servers_that_each_run_alone_are_not_one_ensemble() {
 /// The members 1 and 2 list 1, 2 and 3. The members 3 and 4 list 3, 4 and 5.
 #[test]
 fn two_leaders_are_not_one_ensemble() {
-    let settings = EnsembleSettings::new(&[Ours; 5]).with_shipped_times();
+    let settings = EnsembleSettings::new(&[Ours; 5]);
     let mut ensemble = Ensemble::new(&settings.with_admin_server());
     for sid in [1, 2, 3, 4] {
         let unknown = if sid <= 2 {

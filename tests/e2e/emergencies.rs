@@ -43,7 +43,7 @@ fn the_first_look_finds_a_tree_that_differs_and_an_empty_start_repairs_it() {
 
 /// Member 3 follows with false data. Its files have no digests, or it would repair itself at once.
 fn start_with_false_data() -> Ensemble {
-    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3]).with_shipped_times();
+    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3]);
     let mut ensemble = Ensemble::start_secured(&settings.set("digest.enabled", "false"));
     create_persistent(&mut connect(ensemble.address(3)), "/app", Some(TRUE_DATA));
     for sid in [3, 2, 1] {

@@ -29,8 +29,6 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 /// The `syncLimit`. A server closes all connections if one confirmation takes longer, so it must
 /// exceed the delays of a busy machine.
 const SYNC_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How long the remaining members may take to notice a fault, elect a leader and serve.
-const FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of writes that show that an ensemble works.
 const LIVENESS_CHECK_WRITES: u64 = 40;
 
@@ -110,8 +108,7 @@ impl FaultCampaign {
     fn start(members: usize, seed: u64) -> Self {
         let settings = EnsembleSettings::new(&vec![ServerKind::Ours; members])
             .with_faulty_links()
-            .set("tickTime", "100")
-            .set("syncLimit", &(SYNC_TIMEOUT.as_millis() / 100).to_string())
+            .with_short_sync_limit(SYNC_TIMEOUT)
             .set("snapCount", "2000");
         let ensemble = Ensemble::start(&settings);
         let settings = LoadSettings {
@@ -171,7 +168,7 @@ impl FaultCampaign {
             }
             FollowerIsolated => {
                 self.ensemble.links().partition(&[follower], &rest);
-                load.wait_for_writes(LIVENESS_CHECK_WRITES, FAILOVER_TIMEOUT);
+                load.wait_for_writes(LIVENESS_CHECK_WRITES, WAIT_MAX);
                 self.sleep_during_fault();
             }
             LeaderCannotSend => {
@@ -188,7 +185,7 @@ impl FaultCampaign {
             }
             OneWayLink => {
                 self.ensemble.links().block(leader, follower);
-                load.wait_for_writes(LIVENESS_CHECK_WRITES, FAILOVER_TIMEOUT);
+                load.wait_for_writes(LIVENESS_CHECK_WRITES, WAIT_MAX);
                 self.sleep_during_fault();
             }
             FlappingLinks => {
@@ -260,8 +257,8 @@ impl FaultCampaign {
 
     /// Checks that some members, which are a quorum, work without the others.
     fn assert_quorum_serves(&mut self, members: &[u8], load: &WriteLoad) {
-        self.ensemble.wait_until_serving(members, FAILOVER_TIMEOUT);
-        load.wait_for_writes(LIVENESS_CHECK_WRITES, FAILOVER_TIMEOUT);
+        self.ensemble.wait_until_serving(members, WAIT_MAX);
+        load.wait_for_writes(LIVENESS_CHECK_WRITES, WAIT_MAX);
     }
 
     /// A member that cannot write ends with an error. It refuses to start while its disk is full,
@@ -283,7 +280,7 @@ impl FaultCampaign {
 
     /// Checks that a member ends with an error, and that the others continue.
     fn assert_member_exits(&mut self, sid: u8, load: &WriteLoad) {
-        let code = self.ensemble.wait_for_exit(sid, FAILOVER_TIMEOUT);
+        let code = self.ensemble.wait_for_exit(sid, WAIT_MAX);
         assert!(code.is_some_and(|code| code != 0), "it ended with {code:?}");
         let left = self.ensemble.running_sids();
         self.assert_quorum_serves(&left, load);

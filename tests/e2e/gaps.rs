@@ -12,13 +12,13 @@ use zk_tests::{
 
 use crate::common::{WAIT_MAX, connect};
 
-/// Half the `syncLimit`.
+/// A write that waits for `syncLimit`, or for a hanging disk, takes at least twice as long.
 const WRITE_GAP_MAX: Duration = Duration::from_secs(2);
 /// The number of writes that show that an ensemble works.
 const LIVENESS_CHECK_WRITES: u64 = 100;
 
 fn settings() -> EnsembleSettings {
-    EnsembleSettings::new(&[ServerKind::Ours; 3]).set("syncLimit", "20")
+    EnsembleSettings::new(&[ServerKind::Ours; 3])
 }
 
 /// Lets clients write through some members while something happens. Checks that no write and no
@@ -64,7 +64,7 @@ fn a_leader_that_shuts_down_hands_over_at_once() {
 
 #[test]
 fn a_suspended_follower_delays_no_write() {
-    let mut ensemble = Ensemble::start(&settings());
+    let mut ensemble = Ensemble::start(&settings().with_short_sync_limit(2 * WRITE_GAP_MAX));
     let leader = ensemble.wait_until_all_serve(WAIT_MAX);
     let [paused, other] = ensemble.other_sids(leader)[..] else {
         unreachable!("there are three")

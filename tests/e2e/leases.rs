@@ -31,8 +31,8 @@ fn mutex(client: &Client) -> Mutex {
 
 /// Cuts off the holder's member from the others, and the holder with it.
 pub(crate) fn check_partitioned_holder_stops_first(kind: ServerKind) {
-    // A member that receives nothing from its leader serves for twenty more ticks (4 s).
-    let settings = EnsembleSettings::new(&[kind; 3]).set("syncLimit", "20");
+    // A member that receives nothing from its leader can serve for longer than the session lasts.
+    let settings = EnsembleSettings::new(&[kind; 3]);
     let mut ensemble = Ensemble::start(&settings.with_faulty_links());
     let leader = ensemble.wait_until_all_serve(WAIT_MAX);
     let follower = *ensemble.other_sids(leader).first().unwrap();
@@ -86,7 +86,7 @@ fn every_holder_keeps_its_lock_when_the_leader_receives_nothing() {
 
 #[test]
 fn a_leader_that_is_replaced_during_a_pause_keeps_its_writing_clients() {
-    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3]).with_shipped_times();
+    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3]);
     let mut ensemble = Ensemble::start(&settings);
     let leader = ensemble.wait_until_all_serve(WAIT_MAX);
     let load = LoadSettings {
@@ -107,7 +107,7 @@ fn a_leader_that_is_replaced_during_a_pause_keeps_its_writing_clients() {
 
 /// Lets the leader fail for good, with holders on every member.
 fn check_holders_keep_their_locks(fail_leader: fn(&mut Ensemble, u8)) {
-    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3]).with_shipped_times();
+    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3]);
     let mut ensemble = Ensemble::start(&settings.with_faulty_links());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut holders = Vec::new();

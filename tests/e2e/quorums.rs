@@ -9,7 +9,7 @@ use zk_tests::{
     SrvrStatus, check_members, reserve_address, wait_until,
 };
 
-use crate::common::{SESSION_TIMEOUT, WAIT_MAX, connect, create_persistent};
+use crate::common::{SESSION_TIMEOUT, SHORT_SYNC_LIMIT, WAIT_MAX, connect, create_persistent};
 use ServerKind::Ours;
 
 /// Three of the five servers have weight. Two of these are a quorum, and all others together are
@@ -87,7 +87,9 @@ fn a_leader_that_does_not_serve_refuses_clients() {
 /// lead.
 #[test]
 fn a_leader_that_is_isolated_does_not_answer_a_sync() {
-    let settings = EnsembleSettings::new(&[Ours; 3]).with_faulty_links();
+    let settings = EnsembleSettings::new(&[Ours; 3])
+        .with_faulty_links()
+        .with_short_sync_limit(SHORT_SYNC_LIMIT);
     let mut ensemble = Ensemble::start(&settings);
     let leader = ensemble.wait_until_all_serve(WAIT_MAX);
     let mut client = connect(ensemble.address(leader));
@@ -139,9 +141,8 @@ fn members_are_found_by_names_and_addresses_of_either_family() {
             std::fs::create_dir(&data_dir).unwrap();
             std::fs::write(data_dir.join("myid"), format!("{sid}\n")).unwrap();
             let mut settings = ServerSettings::new(&data_dir)
-                .set("tickTime", "200")
-                .set("initLimit", "50")
-                .set("syncLimit", "10");
+                .set("initLimit", "10")
+                .set("syncLimit", "5");
             settings.lines.extend(lines.clone());
             ServerProcess::spawn(Ours, &settings, client)
         })

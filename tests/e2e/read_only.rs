@@ -17,7 +17,9 @@ use zk_proto::{
 use zk_testkit::raw::{delete, digest_auth, exists, get_children, set_acl, set_data, sync};
 use zk_tests::{Ensemble, EnsembleSettings, RawClient, ServerKind, ServerMode, create_op};
 
-use crate::common::{WAIT_MAX, create_persistent, python_command, send_input, spawn_piped};
+use crate::common::{
+    SHORT_SYNC_LIMIT, WAIT_MAX, create_persistent, python_command, send_input, spawn_piped,
+};
 use ServerKind::Ours;
 
 /// Sessions of the ensemble must survive the time without a quorum.
@@ -27,7 +29,9 @@ const ISOLATED_MEMBER: u8 = 1;
 const OTHER_MEMBERS: [u8; 2] = [2, 3];
 
 fn settings(left: ServerKind) -> EnsembleSettings {
-    EnsembleSettings::new(&[left, Ours, Ours]).with_system_property("readonlymode.enabled", "true")
+    EnsembleSettings::new(&[left, Ours, Ours])
+        .with_short_sync_limit(SHORT_SYNC_LIMIT)
+        .with_system_property("readonlymode.enabled", "true")
 }
 
 /// Kills the other members, and waits until the remaining one serves read-only clients.

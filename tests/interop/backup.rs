@@ -38,9 +38,7 @@ type ChangedZnodes = BTreeMap<i32, (String, Stat)>;
 
 #[test]
 fn a_million_znodes_survive_a_backup_under_writes() {
-    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3])
-        .set("tickTime", "2000")
-        .set("initLimit", "150");
+    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3]).set("initLimit", "150");
     let mut original = Ensemble::new(&settings);
     let dir = tempfile::tempdir().unwrap();
     let (first, backup) = (dir.path().join("first"), dir.path().join("backup"));

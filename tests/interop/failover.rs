@@ -24,7 +24,7 @@ enum LeaderChange {
 fn curators_clients_on_surviving_servers_notice_no_leader_change() {
     use LeaderChange::{Frozen, Killed, Planned};
     let curator = CuratorProgram::compile("CuratorFailover");
-    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3]).with_shipped_times();
+    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3]);
     let mut ensemble = Ensemble::start(&settings);
     let (mut java, mut lines) = spawn_piped(&mut curator.command_without_arguments());
     let mut input = java.stdin.take().unwrap();

@@ -10,7 +10,7 @@ use zk_tests::{
     check_members, prepare_load, wait_until,
 };
 
-use crate::common::stop_and_check_files;
+use crate::common::{SHORT_SYNC_LIMIT, stop_and_check_files};
 
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
@@ -22,7 +22,9 @@ struct ApacheEnsemble {
 
 impl ApacheEnsemble {
     fn start() -> Self {
-        let ensemble = EnsembleSettings::new(&[ServerKind::Apache; 3]).with_faulty_links();
+        let ensemble = EnsembleSettings::new(&[ServerKind::Apache; 3])
+            .with_faulty_links()
+            .with_short_sync_limit(SHORT_SYNC_LIMIT);
         let ensemble = Ensemble::start(&ensemble);
         let settings = LoadSettings::default();
         let ledgers = prepare_load(ensemble.address(1), &settings).unwrap();

@@ -72,8 +72,8 @@ enum PeerAddressing {
 }
 
 impl EnsembleSettings {
-    /// Participants, numbered from 1, that find each other directly. A tick takes 200 ms, and
-    /// session timeouts are between two ticks and a minute.
+    /// Participants, numbered from 1, that find each other directly. They have the tick and the
+    /// limits of `deploy/zoo.cfg`. Session timeouts are between two ticks and a minute.
     #[must_use]
     pub fn new(participants: &[ServerKind]) -> Self {
         let members = participants
@@ -93,9 +93,7 @@ impl EnsembleSettings {
             launcher: Vec::new(),
         };
         settings
-            .set("tickTime", "200")
-            .set("initLimit", "50")
-            .set("syncLimit", "10")
+            .with_shipped_times()
             .set("maxSessionTimeout", "60000")
             .set("autopurge.purgeInterval", "0")
             .with_system_property(
@@ -104,16 +102,16 @@ impl EnsembleSettings {
             )
     }
 
-    /// One standalone server with the number 1, which counts as the leader. A tick takes 2 s.
+    /// One standalone server with the number 1, which counts as the leader.
     #[must_use]
     pub fn standalone(kind: ServerKind) -> Self {
-        let mut settings = Self::new(&[kind]).set("tickTime", "2000");
+        let mut settings = Self::new(&[kind]);
         settings.is_standalone = true;
         settings
     }
 
-    /// Replaces the settings that make tests quick by those of a production server: its ticks, its
-    /// preallocation of logs, and these options for Java. The data goes below `parent_directory`.
+    /// Replaces the settings for tests by those of a production server: its preallocation of logs,
+    /// and these options for Java. The data goes below `parent_directory`.
     #[must_use]
     pub fn for_benchmark(mut self, parent_directory: &Path, java_options: &[&str]) -> Self {
         self.parent_directory = parent_directory.to_owned();
@@ -123,9 +121,18 @@ impl EnsembleSettings {
         self.with_shipped_times()
     }
 
-    /// Uses the tick and the limits of `deploy/zoo.cfg`.
+    /// Shortens `syncLimit` to `timeout` and the tick to 100 ms, for a test that waits for that
+    /// limit. `initLimit` is five times as long.
     #[must_use]
-    pub fn with_shipped_times(self) -> Self {
+    pub fn with_short_sync_limit(self, timeout: Duration) -> Self {
+        const TICK_MS: u128 = 100;
+        let ticks = timeout.as_millis() / TICK_MS;
+        self.set("tickTime", &TICK_MS.to_string())
+            .set("initLimit", &(5 * ticks).to_string())
+            .set("syncLimit", &ticks.to_string())
+    }
+
+    fn with_shipped_times(self) -> Self {
         self.set("tickTime", "2000")
             .set("initLimit", "10")
             .set("syncLimit", "5")
