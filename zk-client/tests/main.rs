@@ -9,4 +9,5 @@ mod markers;
 mod owned;
 mod retry;
 mod shutdown;
+mod slow_servers;
 mod turns;

@@ -86,9 +86,11 @@ impl Driver {
             // address, which may be a load balancer.
             let names = self.hosts.names().into_iter();
             let hosts = names.map(|name| (name, Vec::new())).collect();
-            return find_replacement(None, hosts, dialer, step).boxed();
+            return find_replacement(None, hosts, dialer, step, Duration::ZERO).boxed();
         }
-        find_replacement(Some(own_server), self.hosts.known_addresses(), dialer, step).boxed()
+        let hosts = self.hosts.known_addresses();
+        let answer_timeout = self.session.measured_probe_timeout();
+        find_replacement(Some(own_server), hosts, dialer, step, answer_timeout).boxed()
     }
 
     pub(super) fn move_to(&mut self, now: Duration, server: ServerAddress) {

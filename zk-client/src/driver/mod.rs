@@ -59,7 +59,8 @@ const COMMANDS_PER_BATCH_MAX: usize = 1024;
 /// never interrupts a task whose socket is always readable.
 const ITERATIONS_PER_TURN: u64 = 8;
 
-/// How long a dropped client may continue with requests and deletions that it has started.
+/// How long a dropped client may continue with requests and deletions that it has started, unless
+/// two writes take longer. The deletion of a cancelled create follows that create.
 const DRAIN_TIMEOUT_ON_DROP: Duration = Duration::from_secs(5);
 
 /// The number of state changes that a slow reader can miss before it loses the oldest one.
@@ -321,7 +322,8 @@ impl Driver {
             match wake {
                 WakeReason::Commands(0) => {
                     inbox_open = false;
-                    self.request_close(now, DRAIN_TIMEOUT_ON_DROP, false);
+                    let two_writes = self.session.measured_write_timeout() * 2;
+                    self.request_close(now, DRAIN_TIMEOUT_ON_DROP.max(two_writes), false);
                 }
                 WakeReason::Commands(_) => {
                     // After a pause of the process, the connection may have to be given up first.
@@ -508,7 +510,7 @@ impl Driver {
                     let session_info =
                         Arc::new(SessionInfo::new(generation, id, timeout, self.clock_origin));
                     self.session_info = Some(Arc::clone(&session_info));
-                    self.publish_valid_until();
+                    self.publish_session_times();
                     self.sessions.send_replace(session_info);
                 }
                 SessionAction::SessionEnded { end } => self.on_session_ended(now, end),
@@ -561,7 +563,7 @@ impl Driver {
             self.report_first_session(Ok(()));
         }
         self.release_in_flight_cost(completed_cost);
-        self.publish_valid_until();
+        self.publish_session_times();
     }
 
     /// Frees the space of completed requests. A request that has timed out is complete for its
@@ -659,10 +661,11 @@ impl Driver {
         }
     }
 
-    fn publish_valid_until(&self) {
+    fn publish_session_times(&self) {
         if let (Some(session_info), Some(until)) = (&self.session_info, self.session.valid_until())
         {
             session_info.set_valid_until(until);
+            session_info.set_write_timeout(self.session.measured_write_timeout());
         }
     }
 

@@ -1,5 +1,6 @@
 //! The state of one session, which the client's task shares with all handles.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ pub(crate) struct SessionInfo {
     /// The first task that waits for a renewal holds this lock. The others continue in order, which
     /// `watch` does not guarantee.
     renewal_wait_lock: Mutex<()>,
+    write_timeout_ms: AtomicU64,
     end: OnceLock<SessionEnd>,
     /// The task cancels this after it has set `end`.
     ended: CancellationToken,
@@ -58,6 +60,7 @@ impl SessionInfo {
             valid_until: watch::Sender::new(Duration::ZERO),
             validity_shortened: Notify::new(),
             renewal_wait_lock: Mutex::default(),
+            write_timeout_ms: AtomicU64::new(0),
             end: OnceLock::new(),
             ended: CancellationToken::new(),
             idle_keys: std::sync::Mutex::default(),
@@ -84,6 +87,16 @@ impl SessionInfo {
         self.marker_refusals
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_write_timeout(&self, timeout: Duration) {
+        let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        self.write_timeout_ms.store(timeout_ms, Ordering::Relaxed);
+    }
+
+    /// The time that a healthy server may need for a write, as the session has measured it.
+    pub(crate) fn write_timeout(&self) -> Duration {
+        Duration::from_millis(self.write_timeout_ms.load(Ordering::Relaxed))
     }
 
     pub(crate) fn set_valid_until(&self, since_origin: Duration) {

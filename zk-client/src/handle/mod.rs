@@ -44,7 +44,7 @@ pub(crate) struct SharedClientState {
     commands: mpsc::UnboundedSender<DriverCommand>,
     pub(crate) in_flight_limit: Arc<InFlightLimit>,
     /// The newest session.
-    sessions: watch::Receiver<Arc<SessionInfo>>,
+    pub(crate) sessions: watch::Receiver<Arc<SessionInfo>>,
     /// The first task that waits for the next session holds this lock. The others continue in
     /// order, which `watch` does not guarantee.
     next_session_wait_lock: Mutex<()>,

@@ -31,13 +31,15 @@ enum ProbeResult {
 /// read-only connection has no suspect, because it needs no further evidence.
 ///
 /// `step` is the time between two probes. The pause between two rounds doubles, so that the probes
-/// add little to an overload.
+/// add little to an overload. A healthy suspect answers a probe within `answer_timeout`.
 pub(crate) async fn find_replacement(
     suspect: Option<ServerAddress>,
     hosts: Vec<(HostPort, Vec<SocketAddr>)>,
     dialer: Dialer,
     step: Duration,
+    answer_timeout: Duration,
 ) -> ServerAddress {
+    let recovery_timeout = step + answer_timeout.min(PROBE_TIMEOUT);
     let suspect = suspect.as_ref();
     let suspect_address = suspect.map(|suspect| suspect.address);
     let mut pause = step * 2;
@@ -46,7 +48,7 @@ pub(crate) async fn find_replacement(
             let server = find_writable(&hosts, suspect_address, &dialer, step).await?;
             // After an election or a stall of the network, all servers recover at about the same
             // time. So the first result of the suspect may be outdated.
-            let recovery = timeout(step, confirm_health(suspect, &dialer)).await;
+            let recovery = timeout(recovery_timeout, confirm_health(suspect, &dialer)).await;
             recovery.is_err().then_some(server)
         };
         tokio::select! {

@@ -15,8 +15,8 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::retry::Deadline;
 use crate::handle::Handle;
 
-/// A call that nobody polls delays the next call by this time.
-const TURN_DURATION_MAX: Duration = Duration::from_secs(1);
+/// A call that nobody polls delays the next call by this time, unless a write takes longer.
+const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A call loses its turn unless it is polled within this time. So the delays of many calls that
 /// nobody polls do not add up to many seconds.
@@ -55,11 +55,18 @@ impl Handle {
     pub async fn wait_for_write_turn(&self, path: &str) -> WriteTurn {
         let path = self.prepend_chroot_unchecked(path.to_owned());
         let wakeup = Arc::new(Notify::new());
-        let ticket = self.turn_queues().enqueue(&path, Arc::clone(&wakeup));
+        let write_timeout = self.shared_state().sessions.borrow().write_timeout();
+        let turn_timeout = TURN_TIMEOUT.max(write_timeout);
+        let ticket = self
+            .turn_queues()
+            .enqueue(&path, Arc::clone(&wakeup), turn_timeout);
         let zk = self.clone();
         let turn = WriteTurn { zk, path, ticket };
 
-        let try_begin_turn = || self.turn_queues().try_begin_turn(&turn.path, ticket);
+        let try_begin_turn = || {
+            self.turn_queues()
+                .try_begin_turn(&turn.path, ticket, turn_timeout)
+        };
         let wait = async {
             while let Some(turn_end) = try_begin_turn() {
                 let _is_overdue = timeout_at(turn_end, wakeup.notified()).await;
@@ -90,11 +97,11 @@ impl Drop for WriteTurn {
 }
 
 impl TurnQueues {
-    fn enqueue(&mut self, path: &str, wakeup: Arc<Notify>) -> u64 {
+    fn enqueue(&mut self, path: &str, wakeup: Arc<Notify>, turn_timeout: Duration) -> u64 {
         self.next_ticket += 1;
         let queue = self.by_path.entry(path.to_owned()).or_insert(TurnQueue {
             calls: BTreeMap::new(),
-            turn_end: Instant::now() + TURN_DURATION_MAX,
+            turn_end: Instant::now() + turn_timeout,
         });
         queue.calls.insert(self.next_ticket, wakeup);
         self.next_ticket
@@ -102,12 +109,17 @@ impl TurnQueues {
 
     /// Ends the turns that are overdue. Returns when the caller should try again, or `None` if no
     /// call precedes `ticket`.
-    fn try_begin_turn(&mut self, path: &str, ticket: u64) -> Option<Instant> {
+    fn try_begin_turn(
+        &mut self,
+        path: &str,
+        ticket: u64,
+        turn_timeout: Duration,
+    ) -> Option<Instant> {
         loop {
             let queue = self.by_path.get_mut(path)?;
             let (&first, _) = queue.calls.range(..=ticket).next()?;
             if first == ticket {
-                queue.turn_end = Instant::now() + TURN_DURATION_MAX;
+                queue.turn_end = Instant::now() + turn_timeout;
                 return None;
             }
             if Instant::now() < queue.turn_end {

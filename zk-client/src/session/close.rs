@@ -14,7 +14,7 @@ use crate::session::token::SessionToken;
 use crate::state::{CloseReport, SessionEnd, State};
 use crate::watch::event::WatchEnd;
 
-/// Additional time for the server to confirm closeSession.
+/// Additional time for the server to confirm closeSession, unless writes take longer.
 const CLOSE_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The client is closing or detaching.
@@ -115,10 +115,11 @@ impl<T> Session<T> {
 
     /// Sends closeSession, and extends the deadline for its reply.
     fn send_close_session(&mut self, now: Duration) {
+        let reply_timeout = CLOSE_REPLY_TIMEOUT.max(self.measured_write_timeout());
         if let Some(closing) = &mut self.closing {
             closing.is_close_sent = true;
             let drain_end = closing.deadline.max(now);
-            closing.deadline = drain_end.saturating_add(CLOSE_REPLY_TIMEOUT);
+            closing.deadline = drain_end.saturating_add(reply_timeout);
         }
         let entry = PendingRequest::internal(RequestOrigin::Close, Request::CloseSession);
         self.send(now, entry);

@@ -49,8 +49,6 @@ pub(super) struct EstablishedConnection<T> {
     /// When the client sent the newest request that can extend the validity of the session.
     pub(super) last_renewal_sent: Duration,
     pub(super) last_received: Duration,
-    /// How long the last reply from the leader has taken.
-    pub(super) leader_round_trip: Duration,
 }
 
 /// A request that was sent and has no reply yet.
@@ -148,19 +146,18 @@ impl<T> PendingRequest<T> {
 }
 
 impl<T> EstablishedConnection<T> {
-    pub(super) fn new(now: Duration, has_extensions: bool) -> Self {
+    pub(super) fn new(handshake: RoundTrip, has_extensions: bool) -> Self {
         Self {
             has_extensions,
             in_flight: VecDeque::new(),
             pings_in_flight: VecDeque::new(),
             auths_in_flight: VecDeque::new(),
             set_watches_in_flight: 0,
-            watches_resent_at: now,
+            watches_resent_at: handshake.received,
             timed_out_cost: 0,
-            last_sent: now,
-            last_renewal_sent: now,
-            last_received: now,
-            leader_round_trip: Duration::ZERO,
+            last_sent: handshake.sent,
+            last_renewal_sent: handshake.sent,
+            last_received: handshake.received,
         }
     }
 
@@ -506,7 +503,7 @@ impl<T> Session<T> {
         }
         let source = if header.err.is_ok() && is_answered_by_leader(&entry.request) {
             connection.last_renewal_sent = connection.last_renewal_sent.max(sent);
-            connection.leader_round_trip = now.saturating_sub(sent);
+            self.latencies.leader_round_trip = now.saturating_sub(sent);
             ReplySource::Leader
         } else {
             ReplySource::Server

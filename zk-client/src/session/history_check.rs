@@ -125,6 +125,7 @@ impl<T> Session<T> {
 
     /// Processes the replies during a check.
     pub(super) fn on_history_frame(&mut self, now: Duration, frame: &Bytes) {
+        let time_limit = self.connect_timeout(now);
         let ConnectionPhase::CheckingHistory(check) = &mut self.phase else {
             return;
         };
@@ -135,6 +136,8 @@ impl<T> Session<T> {
                 return self.on_protocol_violation(now);
             }
             check.is_session_open = true;
+            // The limit of an attempt covers one commit, and the write needs a second one.
+            check.deadline = check.deadline.max(now + time_limit);
             return self.send_history_requests();
         }
 

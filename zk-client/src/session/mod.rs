@@ -37,6 +37,7 @@ mod close;
 mod connection;
 mod history_check;
 mod identities;
+mod latency;
 mod refusal;
 mod request;
 mod silence;
@@ -70,6 +71,7 @@ use close::CloseProgress;
 use connection::{EstablishedConnection, PendingRequest, RequestOrigin};
 use history_check::{HandshakeRefusals, HistoryCheck};
 use identities::Identities;
+use latency::Latencies;
 use request::is_repeatable;
 #[cfg(feature = "sasl")]
 pub(crate) use request::write_request;
@@ -247,6 +249,7 @@ pub(crate) struct Session<T> {
     attempt_began_at: Duration,
     /// How many attempts to connect have reached their time limit since the last connection began.
     timed_out_attempts: u32,
+    latencies: Latencies,
     /// Set when the caller has closed or detached the client.
     closing: Option<CloseProgress>,
     state: State,
@@ -332,6 +335,7 @@ impl<T> Session<T> {
             earliest_request_deadline: None,
             attempt_began_at: Duration::ZERO,
             timed_out_attempts: 0,
+            latencies: Latencies::default(),
             closing: None,
             state: State::Connecting,
             output: BytesMut::new(),
@@ -499,6 +503,8 @@ impl<T> Session<T> {
         let ConnectionPhase::Connecting { deadline } = self.phase else {
             return;
         };
+        self.latencies.dial = now.saturating_sub(self.attempt_began_at);
+        let deadline = self.handshake_deadline(deadline);
         if self.refusals.is_history_check_due {
             self.refusals.is_history_check_due = false;
             return self.begin_history_check(deadline);
@@ -677,8 +683,10 @@ impl<T> Session<T> {
         }
         self.refusals.reset();
         self.timed_out_attempts = 0;
-        self.phase =
-            ConnectionPhase::Established(EstablishedConnection::new(now, response.has_extensions));
+        self.latencies.attempt = now.saturating_sub(self.attempt_began_at);
+        self.latencies.leader_round_trip = now.saturating_sub(sent);
+        let connection = EstablishedConnection::new(handshake, response.has_extensions);
+        self.phase = ConnectionPhase::Established(connection);
         // After a move, only the server changes.
         self.state = State::Connected { read_only };
         self.actions

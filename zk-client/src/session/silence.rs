@@ -9,6 +9,8 @@
 //!   request              probe own server    probe another server    move
 //!      ├──── 4 steps ───────────┼───── 1 step ───────┼─── 1 step ─────┤
 //! ```
+//!
+//! The last step is longer by the time that a probe of a distant server takes.
 
 use std::time::Duration;
 

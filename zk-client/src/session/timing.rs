@@ -25,11 +25,12 @@
 //! | 1/12 | client | Round trips within this time count as one (`validity.rs`) |
 //! | 1/8 | client | The longest pause between attempts; a lease's shortest wait for a reply |
 //! | 1/6 | client | The time between renewals; the first limit of an attempt to resume |
-//! | 2/9 | client | The first limit of an attempt to open a session, with up to three servers |
+//! | 2/9 | client | The first limit of an attempt to open a session |
 //! | 1/4 | client | A lease leaves a silent server when this much validity is left |
 //! | 3/10 | client | A server reports activity to the leader within this time (`validity.rs`) |
 //! | 1/3 | client | An idle client has sent a ping, and has left a hung server |
 //! | 3/8 | server | Connections stay open at least this long after the last confirmation |
+//! | 1/2 | client | The longest limit that follows a measurement (`latency.rs`) |
 //! | 1/2 | server | Confirmations count as missing; a silent client no longer counts as alive |
 //! | 2/3 | client | The read timeout; the longest attempt to connect |
 //! | 2/3 | server | A connection stays open at least this long after its confirmed activity |
@@ -53,6 +54,10 @@ const ASSUMED_SERVERS_MIN: u32 = 3;
 
 /// This many attempts to connect have the first time limit. Then the limit doubles with each one.
 const SHORT_ATTEMPTS: u32 = 3;
+
+/// A dial, a handshake through a follower and a login take at most as long as this many dials,
+/// apart from the time for the disks.
+const DIALS_PER_ATTEMPT: u32 = 6;
 
 /// The client gives up a connection after receiving nothing for this long.
 fn read_timeout(timeout: Duration) -> Duration {
@@ -184,18 +189,29 @@ impl<T> Session<T> {
         if open.leases == 0 {
             return None;
         }
-        Some(connection.last_renewal_sent + renewal_interval(open.timeout))
+        let regular = connection.last_renewal_sent + renewal_interval(open.timeout);
+        match open.validity.extendable_at(open.timeout) {
+            // No renewal in flight extends the validity, and a slow leader may answer the regular
+            // renewal too late.
+            Some(earliest) if connection.last_renewal_sent < earliest => {
+                let valid_until = open.validity.valid_until();
+                let latest = valid_until.saturating_sub(self.measured_write_timeout());
+                Some(regular.min(latest.max(earliest)))
+            }
+            _ => Some(regular),
+        }
     }
 
     /// When the holder of a lease leaves a silent server, because only the reserve of its validity
-    /// is left. It first waits long enough for a usual reply.
+    /// is left. It first waits long enough for a usual reply, and as long as a move would take.
     fn lease_failover_at(&self) -> Option<Duration> {
         let ConnectionPhase::Established(connection) = &self.phase else {
             return None;
         };
         let open = self.open_session.as_ref().filter(|open| open.leases > 0)?;
         let reserve = failover_reserve(open.timeout);
-        let wait_min = (connection.leader_round_trip * 2).clamp(reserve / 2, reserve);
+        let reply_wait = (self.latencies.leader_round_trip * 2).clamp(reserve / 2, reserve);
+        let wait_min = reply_wait.max(self.measured_attempt_timeout());
         let reserve_begins = open.validity.valid_until().saturating_sub(reserve);
         Some(reserve_begins.max(connection.silent_since()? + wait_min))
     }
@@ -223,7 +239,7 @@ impl<T> Session<T> {
     /// The time within which the client must notice a lost connection and resume the session on
     /// another server. This is the disconnect timeout if there is one, and otherwise the session
     /// timeout.
-    fn failover_timeout(&self) -> Duration {
+    pub(super) fn failover_timeout(&self) -> Duration {
         let open = self.open_session.as_ref();
         let disconnect = open.and_then(|open| open.validity.disconnect_timeout());
         disconnect.map_or(self.timeout(), |timeout| timeout.min(self.timeout()))
@@ -259,10 +275,16 @@ impl<T> Session<T> {
     /// read timeout if attempts keep reaching it. Closed connections do not count: an election
     /// causes many, and the next attempt may reach the frozen leader.
     ///
-    /// While a lease is valid, an attempt takes at most a third of the remaining validity.
+    /// While a lease is valid, an attempt takes at most a third of the remaining validity. But no
+    /// limit is shorter than the measured need, because every attempt would then fail.
     pub(super) fn connect_timeout(&self, now: Duration) -> Duration {
         let timeout = self.failover_timeout();
-        let mut first = read_timeout(timeout) / self.assumed_server_count();
+        let attempts = match self.resumed_session_id() {
+            Some(_) => self.assumed_server_count(),
+            // No session can expire, so further addresses are no reason to hurry.
+            None => ASSUMED_SERVERS_MIN,
+        };
+        let mut first = read_timeout(timeout) / attempts;
         if self.open_session.is_some() {
             first = first.min(resume_timeout(timeout));
         }
@@ -275,7 +297,20 @@ impl<T> Session<T> {
             let lease_limit = lease_connect_timeout_min(timeout).max(left / 3);
             limit = limit.min(lease_limit);
         }
-        limit.max(CONNECT_TIMEOUT_MIN)
+        limit
+            .max(self.measured_attempt_timeout())
+            .max(CONNECT_TIMEOUT_MIN)
+    }
+
+    /// The deadline of an attempt after its dial. Before a session, only the dial shows the
+    /// distance to the servers.
+    pub(super) fn handshake_deadline(&self, deadline: Duration) -> Duration {
+        if self.open_session.is_some() {
+            return deadline;
+        }
+        let extended = deadline + self.latencies.dial * DIALS_PER_ATTEMPT;
+        let latest = self.attempt_began_at + read_timeout(self.timeout());
+        deadline.max(extended.min(latest))
     }
 
     /// Counts a lost connection or a failed attempt, and returns the wait before the next attempt.

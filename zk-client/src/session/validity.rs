@@ -123,6 +123,14 @@ impl SessionValidity {
         }
     }
 
+    /// The leader's reply extends the validity only if the client sends the request at this time or
+    /// later. `None` if the client first needs another answer.
+    pub(super) fn extendable_at(&self, timeout: Duration) -> Option<Duration> {
+        let mut round_trips = self.round_trips.iter();
+        let unused = round_trips.find(|round_trip| round_trip.sent + timeout > self.valid_until)?;
+        Some(unused.received + leader_report_delay(timeout))
+    }
+
     /// The connection is lost.
     pub(super) fn on_connection_lost(&mut self) {
         if let Some(disconnect) = &mut self.disconnect {

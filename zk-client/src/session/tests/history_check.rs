@@ -83,6 +83,22 @@ fn a_lost_history_leads_to_a_new_session_and_a_gap() {
 }
 
 #[test]
+fn each_commit_of_a_check_may_take_as_long_as_an_attempt() {
+    let mut harness = suspended_session();
+    refuse_until_history_check(&mut harness);
+    let commit = harness.session.connect_timeout(harness.now) - ms(1);
+    harness.tick(commit);
+    harness.grant_session(99);
+    harness.tick(commit);
+    harness.reply(Xid(1), 3, Err(ErrorCode::BAD_VERSION));
+    harness.reply(Xid(2), 4, Ok(&Response::Empty));
+    assert_eq!(
+        session_ends(&harness.take_actions()),
+        [SessionEnd::HistoryLost]
+    );
+}
+
+#[test]
 fn a_server_that_was_behind_does_not_end_the_session() {
     let mut harness = suspended_session();
     refuse_until_history_check(&mut harness);

@@ -4,6 +4,7 @@
 mod failover;
 mod history_check;
 mod refusal;
+mod slow_servers;
 
 use std::collections::VecDeque;
 use std::time::Duration;
