@@ -9,7 +9,7 @@
 //! The module `check` lists the rules that must hold, `plan` the settings that a seed draws,
 //! `faults` the random faults, `mistakes` the operator's mistakes with files, and `incidents` the
 //! losses of data with which simulations end.
-//! `elections`, `failovers`, `slowness`, `stalls` and `targeted_faults` run simulations by a script.
+//! `elections`, `failovers`, `slowness`, `stalls` and `targeted_faults` follow a script.
 //!
 //! A seed repeats its run only if no code draws time or random numbers from elsewhere. So every
 //! `select!` that a simulation reaches in the recipes and the client is `biased`. Two tasks never
