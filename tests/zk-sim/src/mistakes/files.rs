@@ -184,7 +184,15 @@ impl ServerFiles {
     /// Whether the logs and snapshots read as a history that no server has had, and nothing proves
     /// that. A digest is a proof only beside an id, which shows that the data is not Apache's.
     pub(super) fn has_hidden_splice(&self, checker: &InvariantChecker) -> bool {
-        let disk = MemoryFileSystem::new();
+        // The mark of a running server counts only in the file with its recorded id. A new disk can
+        // give a copy that id by chance, but two disks with different ids cannot both do so.
+        let shifted = MemoryFileSystem::new();
+        shifted.put_file(Path::new("/unused"), b"");
+        self.has_hidden_splice_on(MemoryFileSystem::new(), checker)
+            || self.has_hidden_splice_on(shifted, checker)
+    }
+
+    fn has_hidden_splice_on(&self, disk: MemoryFileSystem, checker: &InvariantChecker) -> bool {
         self.write_to(&disk);
         let dir = Path::new(DATA_DIR);
         let mut config = Config::default();
