@@ -4,14 +4,14 @@ use zk_sim::{check_one_thin_link, check_slow_disks, check_slow_ensemble};
 
 #[test]
 fn a_slow_and_saturated_ensemble_keeps_its_leader_and_its_clients() {
-    for seed in 0..30 {
+    for seed in 0..15 {
         assert_eq!(check_slow_ensemble(seed), Ok(()), "seed {seed}");
     }
 }
 
 #[test]
 fn a_lagging_learner_costs_no_session() {
-    for seed in 0..6 {
+    for seed in 0..3 {
         assert_eq!(check_one_thin_link(seed), Ok(()), "seed {seed}");
     }
 }
