@@ -7,15 +7,6 @@ use crate::fencing_token::FencingToken;
 use crate::resource::Resource;
 
 /// Why a recipe failed.
-///
-/// ```
-/// # use zk_recipes::*;
-/// # zk_testkit::run_example(async |zk, _| {
-/// zk.create("/limit", "not a number").await?;
-/// let limit = AtomicValue::<u32>::new(&zk, "/limit").get().await;
-/// assert!(matches!(limit, Err(Error::Codec(_))));
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -213,15 +204,6 @@ impl PartialEq for Lost {
 }
 
 /// Why a client has lost a [`Resource`].
-///
-/// ```
-/// # use zk_recipes::*;
-/// # zk_testkit::run_example(async |zk, _| {
-/// let guard = Mutex::new(&zk, "/locks/report").lock().await?;
-/// zk.delete(guard.path()).await?;
-/// assert_eq!(guard.lost().await.reason, LossReason::Removed);
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LossReason {

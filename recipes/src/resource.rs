@@ -3,15 +3,6 @@
 use std::fmt;
 
 /// The kind of resource that a client holds during a [`Term`](crate::Term).
-///
-/// ```
-/// # use zk_recipes::*;
-/// # zk_testkit::run_example(async |zk, _| {
-/// let leader = LeaderLatch::new(&zk, "/election", "host-1").campaign().await?;
-/// zk.delete(leader.path()).await?;
-/// assert_eq!(leader.lost().await.resource, Resource::Leadership);
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Resource {

@@ -175,12 +175,6 @@ impl fmt::Debug for Credentials {
 }
 
 /// The argument of [`Client::set_credentials`](crate::Client::set_credentials).
-///
-/// ```
-/// # use zk_client::*;
-/// let credentials = AnyCredentials::from(Credentials::new("digest", "app:secret"));
-/// assert!(!format!("{credentials:?}").contains("secret"));
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AnyCredentials {

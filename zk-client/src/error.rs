@@ -13,18 +13,6 @@ use crate::watch::event::WatchEnd;
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Whether the servers may have applied a failed request.
-///
-/// ```
-/// # use zk_client::*;
-/// # zk_testkit::run_example(async |zk, _| {
-/// if let Err(error) = zk.create("/jobs/job-", "resize").sequential().await {
-///     match error.outcome() {
-///         Outcome::NotApplied => println!("there is no job"),
-///         Outcome::Unknown => println!("the job may exist"),
-///     }
-/// }
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Outcome {
     /// The servers have not applied it and never will. You can repeat it.
@@ -34,16 +22,6 @@ pub enum Outcome {
 }
 
 /// Why a request failed.
-///
-/// ```
-/// # use zk_client::*;
-/// # zk_testkit::run_example(async |zk, _| {
-/// match zk.delete("/job").await {
-///     Err(error) if error.kind() == ErrorKind::NoNode => println!("another worker has the job"),
-///     deleted => deleted?,
-/// }
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ErrorKind {

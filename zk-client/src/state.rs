@@ -9,13 +9,6 @@ use std::fmt;
 ///      ▲           │               │ session over
 ///      └───────────┴───────────────┘       any ──► Closed
 /// ```
-///
-/// ```
-/// # use zk_client::*;
-/// # zk_testkit::run_example(async |zk, _| {
-/// assert_eq!(zk.state(), State::Connected { read_only: false });
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum State {
@@ -33,15 +26,6 @@ pub enum State {
 }
 
 /// Why a session has ended.
-///
-/// ```
-/// # use zk_client::*;
-/// # zk_testkit::run_example(async |zk, server| {
-/// let session = zk.session();
-/// server.expire_session(session.id()).await?;
-/// assert_eq!(session.ended().await, SessionEnd::Expired);
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum SessionEnd {

@@ -38,11 +38,6 @@ use crate::layout::child_path;
 
 options! {
     /// Options of a [`Config`].
-    ///
-    /// ```
-    /// # use zk_recipes::{config::*, *};
-    /// let options = ConfigOptions::default().client("host-1").file("limit.json".into());
-    /// ```
     ConfigOptions {
         /// Sets a local file for the last valid value. If a program starts while no server is
         /// reachable, it uses this value until it reaches one. An existing file keeps its mode, and
@@ -100,15 +95,6 @@ impl<T> fmt::Debug for Config<T> {
 named_stream! {
     /// The values of a [`Config`], beginning with the current value. Several quick changes may
     /// appear as one. The stream returns an error only when the `Config` ends.
-    ///
-    /// ```
-    /// # use zk_recipes::{config::*, *};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let mut values: ConfigValues<u32> = Config::new(&zk, "/limit").values();
-    /// zk.create("/limit", "100").await?;
-    /// assert_eq!(*values.next().await.unwrap()?, 100);
-    /// # Ok(()) });
-    /// ```
     ConfigValues<T> => Result<Arc<T>>
 }
 

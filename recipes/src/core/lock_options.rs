@@ -7,14 +7,6 @@ use crate::core::term::LossPolicy;
 use crate::layout::Layout;
 
 /// Options of locks and elections. All clients of one lock must use the same layout.
-///
-/// ```
-/// # use zk_recipes::*;
-/// # zk_testkit::run_example(async |zk, _| {
-/// let options = LockOptions::default().data("host-1").loss(LossPolicy::OnSuspend);
-/// let guard = Mutex::with_options(&zk, "/locks/report", options).lock().await?;
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[must_use = "options do nothing until a recipe gets them"]

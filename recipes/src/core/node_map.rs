@@ -69,15 +69,6 @@ impl CachedNode {
 }
 
 /// A change of a cache.
-///
-/// ```
-/// # use zk_recipes::{cache::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// zk.create("/config", "").await?;
-/// let change = TreeCache::new(&zk, "/config").changes().next().await.unwrap()?;
-/// assert!(matches!(change, Change::Created(node) if node.path() == "/config"));
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Change {

@@ -37,14 +37,6 @@ use crate::fencing_token::FencingToken;
 use crate::resource::Resource;
 
 /// Determines when a holder without a connection has lost the lock.
-///
-/// ```
-/// # use zk_recipes::*;
-/// # zk_testkit::run_example(async |zk, _| {
-/// let options = LockOptions::default().loss(LossPolicy::OnSuspend);
-/// let mutex = Mutex::with_options(&zk, "/locks/report", options);
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]

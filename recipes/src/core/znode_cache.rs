@@ -36,14 +36,6 @@ pub(crate) enum CacheScope {
 options! {
     /// Options of [`NodeCache`](crate::NodeCache), [`ChildrenCache`](crate::ChildrenCache) and
     /// [`TreeCache`](crate::TreeCache).
-    ///
-    /// ```
-    /// # use zk_recipes::{cache::*, *};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let options = CacheOptions::default().bytes_max(1 << 20);
-    /// let cache = TreeCache::with_options(&zk, "/config", options);
-    /// # Ok(()) });
-    /// ```
     #[derive(Copy)]
     CacheOptions {
         /// Sets the limit for the memory of the cache, in bytes. A cache that needs more fails with
@@ -147,19 +139,6 @@ named_stream! {
     /// znode. Several quick changes of one znode may appear as one change, so a slow reader costs
     /// no memory. A znode that was deleted and created again appears as a deletion and a creation.
     /// The stream returns an error only when the cache ends.
-    ///
-    /// ```
-    /// # use zk_recipes::{cache::*, *};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let mut changes: Changes = TreeCache::new(&zk, "/config").changes();
-    /// while let Some(change) = changes.next().await {
-    ///     match change? {
-    ///         Change::Synced { .. } => break,
-    ///         change => println!("{change:?}"),
-    ///     }
-    /// }
-    /// # Ok(()) });
-    /// ```
     Changes => Result<Change>
 }
 

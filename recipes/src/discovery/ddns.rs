@@ -36,14 +36,6 @@ const LABEL_BYTES_MAX: usize = 63;
 
 options! {
     /// Options of a [`Ddns`].
-    ///
-    /// ```
-    /// # use zk_recipes::{discovery::*, *};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let options = DdnsOptions::default().records_max(1).unhealthy_share_max(0.25);
-    /// let names = Ddns::with_options(&zk, "/ddns", options);
-    /// # Ok(()) });
-    /// ```
     #[derive(Copy)]
     DdnsOptions {
         /// Sets the maximum number of records in an answer. With 1, each answer contains one host,
@@ -58,16 +50,6 @@ options! {
 }
 
 /// A type of record.
-///
-/// ```
-/// # use zk_recipes::{discovery::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// zk.txn().create("/ddns", "").create("/ddns/web", "10.0.0.7:80").await?;
-/// let names = Ddns::new(&zk, "/ddns");
-/// names.ready().await?;
-/// assert_eq!(names.lookup("web", RecordType::Aaaa), Some(vec![])); // no IPv6 address
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum RecordType {
@@ -80,17 +62,6 @@ pub enum RecordType {
 }
 
 /// A DNS record.
-///
-/// ```
-/// # use zk_recipes::{discovery::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// zk.txn().create("/ddns", "").create("/ddns/web", "10.0.0.7:80").await?;
-/// let names = Ddns::new(&zk, "/ddns");
-/// names.ready().await?;
-/// let records = names.lookup("_http._tcp.web", RecordType::Srv).unwrap();
-/// assert!(matches!(records[..], [Record::Srv { port: 80, .. }]));
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Record {

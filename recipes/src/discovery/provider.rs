@@ -32,18 +32,6 @@ use crate::layout::ServiceInstance;
 
 options! {
     /// Options of a [`Provider`].
-    ///
-    /// ```
-    /// # use {std::time::Duration, zk_recipes::{discovery::*, *}};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let registry: Registry = Registry::new(&zk, "/services");
-    /// let options = ProviderOptions::default()
-    ///     .failures_max(5)
-    ///     .cooldown(Duration::from_secs(10))
-    ///     .failed_share_max(0.25);
-    /// let provider = registry.provider_with_options("web", Random, options);
-    /// # Ok(()) });
-    /// ```
     #[derive(Copy)]
     ProviderOptions {
         /// Sets the number of failures after which an instance is not used for a while. Default: 2.

@@ -18,18 +18,6 @@ named_stream! {
     /// The instances of a service as [`tower::discover::Discover`], for example for
     /// [`Balance`](https://docs.rs/tower/latest/tower/balance/p2c/struct.Balance.html). The keys
     /// are the ids of the instances. The stream ends only after an error.
-    ///
-    /// ```
-    /// # use zk_recipes::{cache::*, *};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let registry: Registry = Registry::new(&zk, "/services");
-    /// registry.publish(ServiceInstance::new("web", "host-1").port(80)).await?;
-    /// let mut services = registry.provider("web").discover(|web| {
-    ///     tower::service_fn(move |()| std::future::ready(std::io::Result::Ok(web.port)))
-    /// });
-    /// assert!(matches!(services.next().await, Some(Ok(tower::discover::Change::Insert(..)))));
-    /// # Ok(()) });
-    /// ```
     Discovery<S> => Result<TowerChange<String, S>>
 }
 

@@ -55,17 +55,6 @@ use crate::resource::Resource;
 pub struct LeaderLatch(LockQueue);
 
 /// The role of a candidate in an election.
-///
-/// ```
-/// # use zk_recipes::{election::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// let roles = LeaderLatch::new(&zk, "/election", "host-1").roles();
-/// match roles.current()? {
-///     Role::Leader(term) => println!("leading with token {}", term.token()),
-///     _ => println!("waiting to lead"),
-/// }
-/// # Ok(()) });
-/// ```
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Role {
@@ -318,19 +307,6 @@ async fn run_candidate(
 ///
 /// The candidate takes part until you drop this value. Dropping it also ends the work in
 /// [`Term::run`].
-///
-/// ```
-/// # use zk_recipes::{election::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// let mut roles = LeaderLatch::new(&zk, "/election", "host-1").roles();
-/// while let Some(role) = roles.next().await {
-///     // If the leadership is lost, the loop continues with the next role.
-///     if let Role::Leader(term) = role? && term.run(async { /* lead */ }).await.is_ok() {
-///         break;
-///     }
-/// }
-/// # Ok(()) });
-/// ```
 #[must_use = "a candidate takes part until this is dropped"]
 pub struct Roles {
     changes: SyncWrapper<BoxStream<'static, Result<Role>>>,

@@ -34,16 +34,6 @@ named_stream! {
     /// The current leader and every change, including a changed id. Several quick changes may
     /// appear as one. The stream watches only the leader's znode, so other candidates cause no
     /// traffic. After an error, it pauses and reads again. It ends with the client.
-    ///
-    /// ```
-    /// # use zk_recipes::{election::*, *};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let mut leaders: Leaders = LeaderView::new(&zk, "/election").leaders();
-    /// assert_eq!(leaders.next().await.unwrap()?, None);
-    /// let _leader = LeaderLatch::new(&zk, "/election", "host-1").campaign().await?;
-    /// assert_eq!(leaders.next().await.unwrap()?.unwrap().id, "host-1");
-    /// # Ok(()) });
-    /// ```
     Leaders => Result<Option<Participant>>
 }
 

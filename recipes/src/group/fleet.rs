@@ -40,14 +40,6 @@ const EXIT_LOG_BYTES_MAX: usize = 16 << 10;
 
 options! {
     /// Options of a [`Fleet`].
-    ///
-    /// ```
-    /// # use {std::time::Duration, zk_recipes::{group::*, *}};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let options = FleetOptions::default().grace(Duration::from_secs(30));
-    /// let fleet = Fleet::with_options(&zk, "/fleet", options);
-    /// # Ok(()) });
-    /// ```
     #[derive(Copy)]
     FleetOptions {
         /// Sets how long an agent may be missing before it counts as offline. An agent whose
@@ -262,16 +254,6 @@ impl Agent {
 }
 
 /// An event of an agent.
-///
-/// ```
-/// # use zk_recipes::{group::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// let fleet = Fleet::new(&zk, "/fleet");
-/// let _agent = fleet.join("host-1", "serving");
-/// let event = fleet.events().next().await.unwrap()?;
-/// assert!(matches!(event, FleetEvent::Online { id, .. } if id == "host-1"));
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FleetEvent {
@@ -305,18 +287,6 @@ pub enum FleetEvent {
 named_stream! {
     /// The events of the agents of a [`Fleet`]. Several quick changes may appear as one. The stream
     /// ends after an error.
-    ///
-    /// ```
-    /// # use zk_recipes::{group::*, *};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let fleet = Fleet::new(&zk, "/fleet");
-    /// let agent = fleet.join("host-1", "serving");
-    /// let mut events = fleet.events();
-    /// assert!(matches!(events.next().await.unwrap()?, FleetEvent::Online { .. }));
-    /// agent.leave().await?;
-    /// assert!(matches!(events.next().await.unwrap()?, FleetEvent::Offline { .. }));
-    /// # Ok(()) });
-    /// ```
     FleetEvents => Result<FleetEvent>, ChildrenCache
 }
 

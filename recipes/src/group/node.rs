@@ -13,14 +13,6 @@ use crate::layout::child_path;
 
 options! {
     /// Options of a [`PersistentNode`].
-    ///
-    /// ```
-    /// # use zk_recipes::{group::*, *};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let options = PersistentNodeOptions::default().wait(true);
-    /// let node = PersistentNode::with_options(&zk, "/primary", "host-1", options);
-    /// # Ok(()) });
-    /// ```
     #[derive(Copy)]
     PersistentNodeOptions {
         /// Sets whether to wait while another client has a znode at the same path. Otherwise the

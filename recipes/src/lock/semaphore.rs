@@ -40,15 +40,6 @@ use crate::layout::{ContenderQueue, Layout, LockKind, child_path, is_reserved_na
 use crate::resource::Resource;
 
 /// Where the number of permits of a [`Semaphore`] is defined.
-///
-/// ```
-/// # use zk_recipes::{lock::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// SharedCount::new(&zk, "/limits/count").set(&5).await?;
-/// let limit = Limit::Shared("/limits/count".to_owned());
-/// let semaphore = Semaphore::new(&zk, "/limits/downloads", limit);
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]

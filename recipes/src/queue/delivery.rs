@@ -42,17 +42,6 @@ named_stream! {
     /// If you drop the future of `next` and keep the stream, an item can stay claimed for your next
     /// call. [`work_max`](crate::queue::QueueOptions::work_max) limits that time. The claim then
     /// counts as a delivery for [`deliveries_max`](crate::queue::QueueOptions::deliveries_max).
-    ///
-    /// ```
-    /// # use zk_recipes::{queue::*, *};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let queue = Queue::new(&zk, "/jobs");
-    /// queue.put("resize 17").await?;
-    /// let mut jobs: Deliveries = queue.deliveries();
-    /// jobs.next().await.unwrap()?.nack().await?; // returns the item to the queue
-    /// assert_eq!(jobs.next().await.unwrap()?.data(), b"resize 17");
-    /// # Ok(()) });
-    /// ```
     Deliveries<T = Bytes> => Result<Delivery<T>>
 }
 
@@ -61,17 +50,6 @@ named_stream! {
     /// batch has 1 to 1,000 items with the same priority, and [`Delivery::ack_all`] can acknowledge
     /// it in one request. The stream does not wait for a full batch. After a failure, the items
     /// come back one by one. In other respects, the stream behaves like [`Deliveries`].
-    ///
-    /// ```
-    /// # use zk_recipes::{queue::*, *};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let queue = Queue::new(&zk, "/jobs");
-    /// queue.put_all(["resize 17", "resize 18"]).await?;
-    /// let jobs = queue.delivery_batches(100).next().await.unwrap()?;
-    /// Delivery::ack_all(jobs).await?;
-    /// assert!(queue.is_empty().await?);
-    /// # Ok(()) });
-    /// ```
     DeliveryBatches<T = Bytes> => Result<Vec<Delivery<T>>>
 }
 

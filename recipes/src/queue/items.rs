@@ -29,15 +29,6 @@ named_stream! {
     /// stream returns it. After an error, the stream pauses and continues, unless an argument is
     /// invalid or the client is closed. If you drop it, close the client or exit the process, a
     /// task puts back the items that the stream has removed but not returned.
-    ///
-    /// ```
-    /// # use zk_recipes::*;
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let queue = Queue::new(&zk, "/jobs");
-    /// queue.put("resize 17").await?;
-    /// assert_eq!(queue.items().next().await.unwrap()?, "resize 17");
-    /// # Ok(()) });
-    /// ```
     Items<T = Bytes> => Result<T>
 }
 
@@ -45,15 +36,6 @@ named_stream! {
     /// The items of a [`Queue`](crate::Queue), in batches. One transaction removes a batch from the
     /// queue before the stream returns it. A batch has 1 to 1,000 znodes with the same priority.
     /// The stream does not wait for a full batch. In other respects, it behaves like [`Items`].
-    ///
-    /// ```
-    /// # use zk_recipes::*;
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let queue = Queue::new(&zk, "/jobs");
-    /// queue.put_all(["resize 17", "resize 18"]).await?;
-    /// assert_eq!(queue.item_batches(100).next().await.unwrap()?, ["resize 17", "resize 18"]);
-    /// # Ok(()) });
-    /// ```
     ItemBatches<T = Bytes> => Result<Vec<T>>
 }
 

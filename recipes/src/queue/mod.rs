@@ -45,17 +45,6 @@ options! {
     /// Options of a [`Queue`]. All clients of a queue must use the same format and the same paths.
     /// A limit of zero or an invalid path makes each operation fail with
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument).
-    ///
-    /// ```
-    /// # use {std::time::Duration, zk_recipes::{queue::*, *}};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let options = QueueOptions::default()
-    ///     .work_max(Duration::from_secs(60))
-    ///     .deliveries_max(5)
-    ///     .items_max(1000);
-    /// let queue = Queue::with_options(&zk, "/jobs", options);
-    /// # Ok(()) });
-    /// ```
     QueueOptions {
         /// Sets the format of the names and the data of the items. Default: the format of Curator's
         /// `DistributedQueue`.

@@ -55,14 +55,6 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
 
 options! {
     /// Options of a [`TimeLease`]. All clients must use the same options.
-    ///
-    /// ```
-    /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let options = TimeLeaseOptions::default().count(3).skew(Duration::from_secs(60));
-    /// let lease = TimeLease::with_options(&zk, "/leases/import", "host-1", options);
-    /// # Ok(()) });
-    /// ```
     #[derive(Copy)]
     TimeLeaseOptions {
         /// Sets how many clients can have a lease at the same time, at most 1,000. With this

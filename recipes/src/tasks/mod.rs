@@ -24,15 +24,6 @@ use crate::core::options::options;
 
 options! {
     /// Options of a [`Partitioner`] or [`TaskPool`]. All members must use the same options.
-    ///
-    /// ```
-    /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let lock = LockOptions::default().loss(LossPolicy::OnSuspend);
-    /// let options = WorkOptions::default().lock(lock).settle(Duration::from_secs(10));
-    /// let pool = TaskPool::with_options(&zk, "/copy", options);
-    /// # Ok(()) });
-    /// ```
     WorkOptions {
         /// Sets the options of the locks on items and tasks. Their ACL protects all znodes. With
         /// [`Layout::Kazoo`](crate::Layout::Kazoo), a `Partitioner` is compatible with

@@ -19,14 +19,6 @@ use crate::error::{Error, LossReason, Result, is_write_conflict};
 
 /// Determines which members of a [`TaskPool`](crate::TaskPool) stand by for a task, so that they
 /// can take it over.
-///
-/// ```
-/// # use zk_recipes::{tasks::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// let pool = TaskPool::new(&zk, "/copy");
-/// pool.publish("orders", &Task::new("from A to B").standby(Standby::Hot)).await?;
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]

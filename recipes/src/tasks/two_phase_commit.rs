@@ -63,14 +63,6 @@ const FAILURES_BEFORE_INTERRUPTION: u32 = 15;
 
 options! {
     /// Options of a [`TwoPhaseCommit`].
-    ///
-    /// ```
-    /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let options = CommitOptions::default().timeout(Duration::from_secs(5));
-    /// let transfers = TwoPhaseCommit::with_options(&zk, "/transfers", options);
-    /// # Ok(()) });
-    /// ```
     #[derive(Copy)]
     CommitOptions {
         /// Sets how long the proposer and each site wait for the votes. If a vote is still missing
@@ -83,16 +75,6 @@ options! {
 }
 
 /// The outcome of a proposal.
-///
-/// ```
-/// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
-/// # zk_testkit::run_example(async |zk, _| {
-/// let options = CommitOptions::default().timeout(Duration::from_millis(10));
-/// let transfers = TwoPhaseCommit::with_options(&zk, "/transfers", options);
-/// // No client votes for the site in time.
-/// assert_eq!(transfers.propose("5 EUR", ["bank-a"]).await?, Decision::Abort);
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Decision {

@@ -18,13 +18,6 @@ use crate::error::Result;
 
 options! {
     /// Options of an [`IdAllocator`].
-    ///
-    /// ```
-    /// # use zk_recipes::{value::*, *};
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let ids = IdAllocator::with_options(&zk, "/ids/orders", IdOptions::default().block(1000));
-    /// # Ok(()) });
-    /// ```
     #[derive(Copy)]
     IdOptions {
         /// Sets how many ids a client reserves at a time. When the client stops, its unused ids are

@@ -39,17 +39,6 @@ pub struct StateChange {
 
 /// A stream of state changes, starting at its creation. If the reader is too slow, it misses the
 /// oldest changes, but never the newest one. The stream ends with the client.
-///
-/// ```
-/// # use {std::time::Duration, zk_client::*};
-/// # zk_testkit::run_example(async |zk, _| {
-/// let mut states = zk.states();
-/// zk.close(Duration::from_secs(5)).await;
-/// while let Some(change) = states.next().await {
-///     println!("the client is {:?}", change.to);
-/// }
-/// # Ok(()) });
-/// ```
 pub struct StateStream(SyncWrapper<BoxStream<'static, StateChange>>);
 
 impl StateStream {

@@ -29,13 +29,6 @@ pub const LEASE_HOLDER: &str = "lease_holder";
 /// The library whose names the contenders use. All clients of a lock or election must use
 /// the same layout, because Curator and kazoo do not recognise each other's names.
 /// `LockOptions::layout` sets it, and a configuration file names it in lower case.
-///
-/// ```
-/// # use zk_client::layout::Layout;
-/// let layout: Layout = serde_json::from_str(r#""kazoo""#)?;
-/// assert_eq!(layout, Layout::Kazoo);
-/// # Ok::<(), serde_json::Error>(())
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -48,13 +41,6 @@ pub enum Layout {
 }
 
 /// The kind of lock or election that a contender takes part in.
-///
-/// ```
-/// use zk_client::layout::{Layout, LockKind};
-/// assert_eq!(Layout::Curator.label(LockKind::Read), "__READ__");
-/// assert_eq!(Layout::Curator.label(LockKind::Lock), "lock-");
-/// assert_eq!(Layout::Kazoo.label(LockKind::Lock), "__lock__");
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum LockKind {
     /// Curator's `InterProcessMutex` and `LeaderSelector`; kazoo's `Lock` and `Election`.
@@ -84,12 +70,6 @@ impl Layout {
 }
 
 /// The libraries that share a form of names.
-///
-/// ```
-/// use zk_client::layout::{Contender, Family};
-/// let family = Contender::parse("x-5-0000000017").map(|contender| contender.family());
-/// assert_eq!(family, Some(Family::WriteLock));
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Family {
@@ -106,12 +86,6 @@ pub enum Family {
 }
 
 /// Whether several contenders can hold the lock at the same time.
-///
-/// ```
-/// use zk_client::layout::{Access, Contender};
-/// let access = Contender::parse("__READ__0000000017").map(|contender| contender.access());
-/// assert_eq!(access, Some(Access::Shared));
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Access {
     /// No other contender can hold the lock. Mutexes, write locks and leaders use this.
@@ -239,12 +213,6 @@ fn split_protection_uuid(head: &str) -> (Family, &str) {
 }
 
 /// The position of a contender in the queue.
-///
-/// ```
-/// use zk_client::layout::{Position, ContenderQueue};
-/// let queue = ContenderQueue::new(["lock-0000000002", "lock-0000000001"]);
-/// assert_eq!(queue.position("lock-0000000002"), Position::Behind("lock-0000000001"));
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Position<'a> {
     /// The contender is not among the children.

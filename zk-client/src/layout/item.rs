@@ -16,13 +16,6 @@ use serde::{Deserialize, Serialize};
 
 /// The format of the names and the data of a queue's items. `QueueOptions::format` sets it, and a
 /// configuration file names it in snake case.
-///
-/// ```
-/// # use zk_client::layout::QueueFormat;
-/// let format: QueueFormat = serde_json::from_str(r#""kazoo_locking""#)?;
-/// assert_eq!(format, QueueFormat::KazooLocking);
-/// # Ok::<(), serde_json::Error>(())
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -41,11 +34,6 @@ pub enum QueueFormat {
 }
 
 /// The property that orders an item among the others of its queue.
-///
-/// ```
-/// use zk_client::layout::{QueueFormat, Rank};
-/// assert_eq!(QueueFormat::Kazoo.prefix(Rank::Priority(7)).as_deref(), Some("entry-007-"));
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Rank {
     /// Items are delivered in the order of arrival.

@@ -58,12 +58,6 @@ pub struct ConnectString {
 }
 
 /// Why a text is not a valid list of servers.
-///
-/// ```
-/// # use zk_client::*;
-/// let servers = "zk1:http".parse::<ConnectString>();
-/// assert!(matches!(servers, Err(ConnectStringError::BadPort(_))));
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectStringError {

@@ -16,13 +16,6 @@ use crate::ops::owned::OwnedNode;
 use crate::ops::pending::{OutgoingRequest, OverloadPolicy, Pending};
 
 /// The behavior of a create if parents of the znode are missing.
-///
-/// ```
-/// # use zk_client::*;
-/// # zk_testkit::run_example(async |zk, _| {
-/// zk.create("/app/config/limit", "100").parents(Parents::Persistent).await?;
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]

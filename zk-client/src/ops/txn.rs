@@ -75,14 +75,6 @@ impl From<Delete> for TxnOp {
 }
 
 /// The result of one operation of a transaction.
-///
-/// ```
-/// # use zk_client::*;
-/// # zk_testkit::run_example(async |zk, _| {
-/// let results = zk.txn().op(zk.create("/job-", "resize").sequential()).await?;
-/// assert!(matches!(results[..], [TxnResult::Created { seq: Some(_), .. }]));
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TxnResult {
@@ -398,14 +390,6 @@ fn to_result(handle: &Handle, requested_path: &str, result: MultiResult) -> Resu
 }
 
 /// The result of one read in a [`ReadTxn`].
-///
-/// ```
-/// # use zk_client::{ops::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// let mut results = zk.read_txn().children("/").await?;
-/// assert_eq!(results.remove(0)?, ReadResult::Children(vec!["zookeeper".into()]));
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReadResult {

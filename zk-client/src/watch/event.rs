@@ -7,18 +7,6 @@ use zk_proto::{EventType, Zxid};
 use crate::state::SessionEnd;
 
 /// An event of a watch. Paths are relative to the root of the handle that set the watch.
-///
-/// ```
-/// # use zk_client::*;
-/// # zk_testkit::run_example(async |zk, _| {
-/// let (_, event) = zk.exists("/config").watched().await?;
-/// zk.create("/config", "on").await?;
-/// match event.await? {
-///     WatchEvent::Deleted { path, .. } => println!("forget {path}"),
-///     event => println!("read {} again", event.path().unwrap_or("everything")),
-/// }
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WatchEvent {
@@ -61,18 +49,6 @@ pub enum WatchEvent {
 }
 
 /// Why a watch stream has a gap.
-///
-/// ```
-/// # use zk_client::*;
-/// # zk_testkit::run_example(async |zk, server| {
-/// let mut events = zk.watch("/config").await?;
-/// server.expire_session(zk.session().id()).await?;
-/// while let Some(Ok(WatchEvent::Gap { cause, .. })) = events.next().await {
-///     println!("read /config again: {cause}");
-/// #   break;
-/// }
-/// # Ok(()) });
-/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum GapCause {

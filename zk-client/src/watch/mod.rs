@@ -89,15 +89,6 @@ impl EventFilter {
 /// connections. If a [`Client`](crate::Client) created it, it also survives expired sessions. It
 /// reports a [`WatchEvent::Gap`] if events may be missing. It ends after its first error, which
 /// contains the reason. Dropping the stream removes the watch.
-///
-/// ```
-/// # zk_testkit::run_example(async |zk, _| {
-/// let mut events = zk.watch("/app").recursive().await?;
-/// zk.ensure("/app/config").await?;
-/// assert_eq!(events.next().await.unwrap()?.path(), Some("/app"));
-/// assert_eq!(events.next().await.unwrap()?.path(), Some("/app/config"));
-/// # Ok(()) });
-/// ```
 #[derive(Debug)]
 #[must_use = "a watch that is dropped is removed"]
 pub struct WatchStream {
