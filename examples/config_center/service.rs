@@ -23,10 +23,7 @@ pub(crate) async fn run(servers: &str, file: PathBuf) -> anyhow::Result<()> {
         .with_ansi(false)
         .without_time()
         .init();
-    let zk = Client::builder()
-        .servers(servers)
-        .connect_in_background()
-        .await?;
+    let zk = Client::builder().servers(servers).connect_in_background()?;
     let options = ConfigOptions::default().file(file);
     let config = Config::with_check(&zk, SETTINGS_PATH, options, Settings::validate);
     let mut values = config.values();

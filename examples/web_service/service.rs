@@ -39,7 +39,7 @@ pub(crate) async fn run(servers: &str, id: &str) -> anyhow::Result<()> {
 
     // Nothing at the start waits for ZooKeeper, so the service also starts during an outage.
     let builder = Client::builder().servers(servers);
-    let zk = builder.connect_in_background().await?;
+    let zk = builder.connect_in_background()?;
     let settings = Config::<Settings>::new(&zk, SETTINGS_PATH);
 
     let listener = TcpListener::bind("127.0.0.1:0").await?;

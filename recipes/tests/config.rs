@@ -193,7 +193,7 @@ async fn a_program_starts_with_the_last_valid_value_without_a_server() {
     let connect = client_builder()
         .servers(server.connect_string())
         .connect_timeout(Duration::from_millis(100));
-    let offline = connect.connect_in_background().await.unwrap();
+    let offline = connect.connect_in_background().unwrap();
     let mut config =
         Config::<ServiceLimits>::with_options(&offline, "/c", options.server_wait(Duration::ZERO));
     assert_eq!(

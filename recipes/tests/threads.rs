@@ -13,7 +13,8 @@ use zk_recipes::config::ConfigOptions;
 use zk_recipes::election::Role;
 use zk_recipes::queue::QueueOptions;
 use zk_recipes::{
-    Config, Group, LeaderLatch, LossReason, Mutex, Partitioner, Queue, TimeLease, TreeCache,
+    Config, Ddns, Fleet, Group, LeaderLatch, LeaderView, LossReason, Mutex, Partitioner, Queue,
+    Registry, ServiceInstance, SharedCount, TaskPool, TimeLease, TreeCache, TwoPhaseCommit,
 };
 use zk_testkit::{Direction, FaultProxy, TestServer};
 
@@ -23,7 +24,8 @@ use crate::common::{HANG_TIMEOUT, LOCK_DIR, LONG_SESSION_TIMEOUT, list_lock_node
 #[test]
 fn constructors_need_no_runtime() {
     let server = start_server_on_real_clock().wait();
-    let zk = Client::connect(server.connect_string()).wait().unwrap();
+    let builder = Client::builder().servers(server.connect_string());
+    let zk = builder.connect_in_background().unwrap();
     zk.create("/limit", "7").wait().unwrap();
     assert_eq!(
         *Config::<u32>::new(&zk, "/limit").ready().wait().unwrap(),
@@ -41,7 +43,27 @@ fn constructors_need_no_runtime() {
         .wait()
         .unwrap()
         .unwrap();
+}
+
+#[test]
+fn background_work_starts_and_ends_without_a_runtime_or_a_server() {
+    let builder = Client::builder().servers("127.0.0.1:1");
+    let zk = builder.connect_in_background().unwrap();
+    drop(Config::<u32>::new(&zk, "/limit").values());
+    drop(SharedCount::new(&zk, "/count"));
+    drop(LeaderLatch::new(&zk, "/election", "a").roles());
+    drop(LeaderView::new(&zk, "/election").leaders());
+    drop(Queue::new(&zk, "/queue").items());
+    drop(Queue::new(&zk, "/queue").deliveries());
+    drop(Fleet::new(&zk, "/fleet").join("a", ""));
+    drop(Fleet::new(&zk, "/fleet").events());
     drop(Partitioner::new(&zk, "/work", ["x"]).join("a"));
+    drop(TaskPool::new(&zk, "/pool").join("a"));
+    drop(TwoPhaseCommit::new(&zk, "/commit").join("a"));
+    drop(Ddns::new(&zk, "/services"));
+    let registry = Registry::new(&zk, "/services");
+    drop(registry.register(ServiceInstance::new("web", "a")).unwrap());
+    assert!(registry.provider("web").choose().is_none());
 }
 
 #[test]

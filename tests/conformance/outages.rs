@@ -26,7 +26,7 @@ pub(super) fn a_recipe_starts_without_a_server(cell: &mut TableCell) -> Result<V
             .builder
             .clone()
             .connector(network.connector(Role::Subject));
-        run.client = builder.connect_in_background().await?;
+        run.client = builder.connect_in_background()?;
         run.actors.subject.zk = Handle::clone(&run.client);
 
         if let Some(call) = run.recipe.try_acquire(&run.actors.subject) {
@@ -63,7 +63,7 @@ pub(super) fn reads_work_on_a_read_only_server(cell: &mut TableCell) -> Result<V
         // The first read begins before the client knows that its server is read-only.
         let builder = run.builder.clone().read_only(true);
         let builder = builder.connector(run.network.connector(Role::ReadOnly));
-        let reader = builder.connect_in_background().await?;
+        let reader = builder.connect_in_background()?;
         run.actors.subject.zk = Handle::clone(&reader);
 
         if let Some(expected) = &expected {

@@ -290,7 +290,7 @@ async fn slow_lookups_find_a_server_and_follow_it_when_it_moves() {
 async fn a_client_that_connects_in_the_background_outlasts_refused_identities() {
     let fake = FakeServer::start();
     let builder = fake.client_builder().auth("digest", "user:password");
-    let zk = builder.connect_in_background().await.unwrap();
+    let zk = builder.connect_in_background().unwrap();
     // These are more refusals than `connect` accepts.
     for _ in 0..10 {
         let mut connection = fake.accept(FIRST_SESSION_ID).await;

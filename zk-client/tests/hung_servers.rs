@@ -33,10 +33,7 @@ fn builder_for(first: &FakeServer, second: &FakeServer) -> ClientBuilder {
 /// Returns a client with a timeout of 30 s, its connection, its server, and another server.
 async fn connect() -> (Client, FakeConnection, FakeServer, FakeServer) {
     let (own, other) = (FakeServer::start(), FakeServer::start());
-    let zk = builder_for(&own, &other)
-        .connect_in_background()
-        .await
-        .unwrap();
+    let zk = builder_for(&own, &other).connect_in_background().unwrap();
     let (connection, is_swapped) = tokio::select! {
         connection = own.accept(FIRST_SESSION_ID) => (connection, false),
         connection = other.accept(FIRST_SESSION_ID) => (connection, true),
@@ -165,7 +162,7 @@ async fn the_client_keeps_its_connection_during_an_election() {
 async fn a_read_only_client_finds_a_writable_server_behind_its_only_address() {
     let balancer = FakeServer::start();
     let builder = balancer.client_builder().read_only(true);
-    let _zk = builder.connect_in_background().await.unwrap();
+    let _zk = builder.connect_in_background().unwrap();
     let (mut connection, _) = balancer.read_handshake().await;
     connection.answer_handshake(FIRST_SESSION_ID, true).await;
     answer_probes_for(3 * SECOND, &balancer, READ_ONLY).await;

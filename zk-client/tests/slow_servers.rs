@@ -34,7 +34,7 @@ async fn connect() -> (Client, FakeConnection, FakeServer, FakeServer) {
     let near = FakeServer::start();
     let builder = client_builder(&format!("{},{}", distant.address(), near.address()));
     let builder = builder.connector(DistantConnector(distant.address()));
-    let zk = builder.connect_in_background().await.unwrap();
+    let zk = builder.connect_in_background().unwrap();
     let refuse_all = async {
         loop {
             near.accept_any().await;

@@ -285,7 +285,10 @@ impl ClientBuilder {
     /// # Cancel safety
     /// If you drop the future, the client closes its session.
     pub async fn connect(self) -> Result<Client> {
-        let settings = self.validate().await.map_err(to_connect_error)?;
+        let settings = self
+            .validate_without_blocking()
+            .await
+            .map_err(to_connect_error)?;
         let (client, connected) = Client::start(settings);
         connected.await?;
         Ok(client)
@@ -296,25 +299,38 @@ impl ClientBuilder {
     /// [`ClientConfig::connect_timeout`] is. Requests and recipes wait for the first session as
     /// they wait after an expired one. The client also keeps trying if servers refuse its login.
     ///
+    /// This needs no runtime, and neither do the constructors of the recipes. With TLS, it blocks
+    /// while it reads the certificates.
+    ///
     /// ```
     /// # use zk_client::*;
     /// # zk_testkit::run_example(async |_, server| {
-    /// let builder = Client::builder().servers(server.connect_string());
-    /// let zk = builder.connect_in_background().await?;
+    /// let zk = Client::builder().servers(server.connect_string()).connect_in_background()?;
     /// zk.create("/job", "work").await?; // waits for a server
     /// # Ok(()) });
     /// ```
     ///
     /// # Errors
     /// As [`connect`](Self::connect), if a setting is invalid or credentials cannot be loaded.
-    pub async fn connect_in_background(self) -> Result<Client> {
-        let settings = self.validate().await.map_err(to_connect_error)?;
+    #[doc(alias = "connect_lazy")]
+    pub fn connect_in_background(self) -> Result<Client> {
+        let settings = self.validate().map_err(to_connect_error)?;
         let (client, _connected) = Client::start(settings);
         Ok(client)
     }
 
+    /// Like [`validate`](Self::validate), but another thread reads the files of TLS.
+    async fn validate_without_blocking(self) -> Result<ValidatedConfig, ErrorKind> {
+        #[cfg(feature = "tls")]
+        if crate::net::tls::has_tls_files(&self.config) {
+            let validated = tokio::task::spawn_blocking(|| self.validate()).await;
+            return validated.map_err(|error| ErrorKind::InvalidCredentials(error.to_string()))?;
+        }
+        self.validate()
+    }
+
     /// Checks the settings, and reads the files that they name.
-    async fn validate(self) -> Result<ValidatedConfig, ErrorKind> {
+    fn validate(self) -> Result<ValidatedConfig, ErrorKind> {
         let config = self.config;
         let servers = config.servers.parse()?;
         check_ranges(&config).map_err(ErrorKind::BadArguments)?;
@@ -337,7 +353,7 @@ impl ClientBuilder {
             random: self.random,
             problems: ProblemLog::default(),
             #[cfg(feature = "tls")]
-            tls: crate::net::tls::load_tls(&config, self.rustls_config).await?,
+            tls: crate::net::tls::load_tls(&config, self.rustls_config)?,
             #[cfg(feature = "sasl")]
             login: config.sasl.clone(),
         };
@@ -396,8 +412,6 @@ const SEMAPHORE_PERMITS_MAX: usize = u32::MAX as usize >> 3;
 
 #[cfg(test)]
 mod tests {
-    use futures::FutureExt as _;
-
     use super::*;
 
     #[test]
@@ -405,11 +419,7 @@ mod tests {
         let refused = |change: fn(&mut ClientConfig)| {
             let mut config = ClientConfig::default();
             change(&mut config);
-            let error = ClientBuilder::from_config(config)
-                .validate()
-                .now_or_never()
-                .unwrap()
-                .unwrap_err();
+            let error = ClientBuilder::from_config(config).validate().unwrap_err();
             assert!(matches!(error, ErrorKind::BadArguments(_)), "{error}");
         };
         refused(|config| config.session_timeout = Duration::ZERO);

@@ -14,7 +14,8 @@ use crate::config::ClientConfig;
 use crate::error::ErrorKind;
 
 /// Loads the one kind of TLS that the settings choose. Returns `None` for plain text.
-pub(crate) async fn load_tls(
+/// This blocks while it reads the files.
+pub(crate) fn load_tls(
     config: &ClientConfig,
     rustls_config: Option<Arc<rustls::ClientConfig>>,
 ) -> Result<Option<ClientTls>, ErrorKind> {
@@ -29,25 +30,24 @@ pub(crate) async fn load_tls(
         return Err(ErrorKind::BadArguments(text));
     }
 
+    let to_error_kind = |error: TlsError| ErrorKind::InvalidCredentials(error.to_string());
     if let Some(files) = config.tls.clone() {
-        return load_files(|| ClientTls::load_pem(files)).await.map(Some);
+        return ClientTls::load_pem(files).map(Some).map_err(to_error_kind);
     }
     #[cfg(feature = "java-tls")]
     if let Some(files) = config.java_tls.clone() {
-        return load_files(|| ClientTls::load_java(files)).await.map(Some);
+        return ClientTls::load_java(files).map(Some).map_err(to_error_kind);
     }
     Ok(rustls_config.map(ClientTls::from_rustls))
 }
 
-/// Runs `load` on a thread that may block.
-async fn load_files(
-    load: impl FnOnce() -> Result<ClientTls, TlsError> + Send + 'static,
-) -> Result<ClientTls, ErrorKind> {
-    match spawn_blocking(load).await {
-        Ok(Ok(tls)) => Ok(tls),
-        Ok(Err(error)) => Err(ErrorKind::InvalidCredentials(error.to_string())),
-        Err(error) => Err(ErrorKind::InvalidCredentials(error.to_string())),
+/// Whether [`load_tls`] reads files.
+pub(crate) fn has_tls_files(config: &ClientConfig) -> bool {
+    #[cfg(feature = "java-tls")]
+    if config.java_tls.is_some() {
+        return true;
     }
+    config.tls.is_some()
 }
 
 /// Makes the handshake with the present content of the files, so that renewed certificates count.
