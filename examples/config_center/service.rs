@@ -25,7 +25,7 @@ pub(crate) async fn run(servers: &str, file: PathBuf) -> anyhow::Result<()> {
         .init();
     let zk = Client::builder().servers(servers).connect_in_background()?;
     let options = ConfigOptions::default().file(file);
-    let config = Config::with_check(&zk, SETTINGS_PATH, options, Settings::validate);
+    let config = Config::with_options(&zk, SETTINGS_PATH, options.check(Settings::validate));
     let mut values = config.values();
     while let Some(settings) = values.next().await {
         println!("{SETTINGS_LINE_PREFIX} {}", settings?);

@@ -25,7 +25,7 @@ pub(crate) struct ResizeJob {
 
 pub(crate) fn job_queue(zk: &Client) -> Queue<ResizeJob> {
     let options = QueueOptions::default().deliveries_max(ATTEMPTS_MAX);
-    Queue::with_codec_and_options(zk, JOBS_PATH, Json, options)
+    Queue::with_options(zk, JOBS_PATH, options.codec(Json))
 }
 
 /// Adds a job for each image.

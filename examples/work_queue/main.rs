@@ -11,6 +11,7 @@ use rustix::process::Signal;
 use zk_client::{Client, Json};
 use zk_examples::ProcessTimeline;
 use zk_recipes::Queue;
+use zk_recipes::queue::QueueOptions;
 
 use crate::jobs::{DEAD_LETTER_PATH, ResizeJob};
 use crate::worker::{RESIZED_LINE_PREFIX, STARTED_LINE_PREFIX};
@@ -44,7 +45,12 @@ async fn run_demo(servers: &str) -> anyhow::Result<()> {
     timeline.signal(&worker, Signal::KILL, "<-- kill -KILL")?;
 
     let zk = Client::connect(servers).await?;
-    let mut dead = Queue::<ResizeJob>::with_codec(&zk, DEAD_LETTER_PATH, Json).deliveries();
+    let mut dead = Queue::<ResizeJob>::with_options(
+        &zk,
+        DEAD_LETTER_PATH,
+        QueueOptions::default().codec(Json),
+    )
+    .deliveries();
     let dead = timeline
         .print_during(dead.next())
         .await

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use zk_client::{Acl, Client, ErrorKind, Id, Perms};
-use zk_recipes::config::ConfigOptions;
+use zk_client::{Acl, Client, CodecError, Decoder, ErrorKind, Id, Perms};
+use zk_recipes::config::{ConfigOptions, ConfigStoreOptions};
 use zk_recipes::{Config, ConfigStore, Error, Mutex};
 use zk_testkit::OpCode;
 
@@ -77,7 +77,7 @@ async fn a_new_config_that_rejects_the_staged_value_uses_the_published_one(zk: C
         0 => Err("zero is not allowed".to_owned()),
         _ => Ok(()),
     };
-    let config = Config::with_check(&zk, "/c", ConfigOptions::default(), check);
+    let config = Config::with_options(&zk, "/c", ConfigOptions::default().check(check));
     assert_eq!(*or_timeout(config.ready()).await.unwrap(), 1);
     zk.delete_all("/c").await.unwrap();
 }
@@ -88,7 +88,7 @@ async fn an_invalid_value_does_not_replace_a_valid_one(zk: Client) {
         0 => Err("there must be connections".to_owned()),
         _ => Ok(()),
     };
-    let mut config = Config::with_check(&zk, "/c", ConfigOptions::default(), check);
+    let mut config = Config::with_options(&zk, "/c", ConfigOptions::default().check(check));
     let store = ConfigStore::new(&zk, "/c");
     store.publish(&service_limits(1)).await.unwrap();
     or_timeout(config.changed()).await.unwrap();
@@ -409,7 +409,7 @@ async fn a_panic_of_the_check_refuses_only_that_value() {
         assert_ne!(limits.connections, 0);
         Ok(())
     };
-    let mut config = Config::with_check(&zk, "/c", ConfigOptions::default(), check);
+    let mut config = Config::with_options(&zk, "/c", ConfigOptions::default().check(check));
     assert!(matches!(
         or_timeout(config.ready()).await,
         Err(Error::Codec(_))
@@ -454,8 +454,17 @@ async fn revisions_and_staged_values_are_as_protected_as_the_value() {
 #[tokio::test]
 async fn a_codec_applies_to_values_rollouts_and_the_history() {
     let (_server, zk) = start_with_client().await;
-    let store = ConfigStore::with_codec(&zk, "/text", zk_client::Utf8);
-    let mut values = Config::with_codec(&zk, "/text", zk_client::Utf8).values();
+    let store = ConfigStore::with_options(
+        &zk,
+        "/text",
+        ConfigStoreOptions::default().codec(zk_client::Utf8),
+    );
+    let mut values = Config::with_options(
+        &zk,
+        "/text",
+        ConfigOptions::default().codec(zk_client::Utf8),
+    )
+    .values();
     for text in ["limit = 1\n", "null", " 7 "].map(str::to_owned) {
         store.stage(&text, 1.0).await.unwrap();
         assert_eq!(*or_timeout(values.next()).await.unwrap().unwrap(), text);
@@ -465,4 +474,32 @@ async fn a_codec_applies_to_values_rollouts_and_the_history() {
     store.rollback(0).await.unwrap();
     assert_eq!(zk.get("/text").await.unwrap().data, "limit = 1\n");
     store.publish(&String::new()).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn options_from_a_file_take_a_decoder_and_a_check() {
+    struct LengthDecoder;
+
+    impl Decoder<usize> for LengthDecoder {
+        fn decode(&self, data: &[u8]) -> Result<usize, CodecError> {
+            Ok(data.len())
+        }
+    }
+
+    let (_server, zk) = start_with_client().await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("c");
+    let options: ConfigOptions = serde_json::from_value(json!({ "file": file })).unwrap();
+    let options = options.codec(LengthDecoder).check(|length| match length {
+        ..4 => Ok(()),
+        _ => Err("too long".to_owned()),
+    });
+    zk.create("/c", "four").await.unwrap();
+    let config = Config::with_options(&zk, "/c", options);
+    let error = or_timeout(config.ready()).await.unwrap_err();
+    assert_eq!(error.to_string(), "not a valid value: too long");
+
+    zk.set("/c", "two").await.unwrap();
+    wait_for_condition(|| config.current().as_deref() == Some(&3)).await;
+    assert_eq!(std::fs::read(file).unwrap(), b"two");
 }

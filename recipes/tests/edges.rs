@@ -5,6 +5,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use zk_client::{Acl, ErrorKind, Id, Outcome, Perms, Utf8};
 use zk_recipes::election::Role;
+use zk_recipes::value::ValueOptions;
 use zk_recipes::*;
 use zk_testkit::{Direction, ErrorCode, OpCode};
 
@@ -112,7 +113,7 @@ async fn a_new_counter_value_costs_one_write_and_no_sibling() {
 #[tokio::test]
 async fn an_empty_text_is_a_value() {
     let (_server, zk) = start_with_client().await;
-    let value = AtomicValue::with_codec(&zk, "/text", Utf8);
+    let value = AtomicValue::with_options(&zk, "/text", ValueOptions::default().codec(Utf8));
     value.set(&String::new()).await.unwrap();
     assert_eq!(value.get().await, Ok(Some(String::new())));
 }

@@ -10,6 +10,7 @@ use futures::future::{try_join, try_join3};
 use zk_client::{Client, Json};
 use zk_recipes::discovery::RecordType;
 use zk_recipes::group::FleetEvent;
+use zk_recipes::queue::QueueOptions;
 use zk_recipes::tasks::{CommitOptions, Decision, Task, WorkOptions};
 use zk_recipes::*;
 use zk_testkit::Ensemble;
@@ -105,7 +106,7 @@ async fn barriers_keep_their_clients_waiting() -> Result<()> {
 #[tokio::test]
 async fn queues_keep_their_items_and_claims() -> Result<()> {
     let (mut ensemble, a, b) = start_ensemble().await;
-    Queue::<u32>::with_codec(&a, "/q", Json)
+    Queue::<u32>::with_options(&a, "/q", QueueOptions::default().codec(Json))
         .put_all(&[1, 2])
         .await?;
     let claimed = or_timeout(Queue::new(&a, "/q").deliveries().next()).await;
@@ -118,9 +119,13 @@ async fn queues_keep_their_items_and_claims() -> Result<()> {
     }
 
     replace_leader(&mut ensemble).await;
-    let next = or_timeout(Queue::<u32>::with_codec(&b, "/q", Json).deliveries().next())
-        .await
-        .unwrap()?;
+    let next = or_timeout(
+        Queue::<u32>::with_options(&b, "/q", QueueOptions::default().codec(Json))
+            .deliveries()
+            .next(),
+    )
+    .await
+    .unwrap()?;
     assert_eq!(*next.item(), 2);
     or_timeout(try_join(claimed.unwrap()?.ack(), next.ack())).await?;
     for mut items in [

@@ -19,6 +19,10 @@ use crate::common::{
     start_with_proxied_clients, use_test_runtime,
 };
 
+fn number_queue(zk: &Client, path: &str) -> Queue<u32> {
+    Queue::with_options(zk, path, QueueOptions::default().codec(Json))
+}
+
 async fn take_item(items: &mut Items) -> String {
     let item = or_timeout(items.next()).await.unwrap().unwrap();
     String::from_utf8(item.to_vec()).unwrap()
@@ -223,7 +227,7 @@ struct Job {
 #[tokio::test]
 async fn items_that_cannot_be_decoded_move_to_the_dead_items() {
     let (_server, zk) = start_with_client().await;
-    let queue = Queue::<Job>::with_codec(&zk, "/q", Json);
+    let queue = Queue::<Job>::with_options(&zk, "/q", QueueOptions::default().codec(Json));
     for number in 0..2 {
         Queue::new(&zk, "/q").put("not a job").await.unwrap();
         queue.put(&Job { number }).await.unwrap();
@@ -242,7 +246,7 @@ async fn items_that_cannot_be_decoded_move_to_the_dead_items() {
 
 #[zk_testkit::test(check_leaks)]
 async fn a_typed_batch_keeps_its_priorities(zk: Client) {
-    let queue = PriorityQueue::with_codec(&zk, "/q", Json);
+    let queue = PriorityQueue::with_options(&zk, "/q", QueueOptions::default().codec(Json));
     queue.put(-5, &Job { number: 1 }).await.unwrap();
     let batch = [(3, &Job { number: 3 }), (2, &Job { number: 2 })];
     queue.put_all(batch).await.unwrap();
@@ -305,7 +309,7 @@ async fn two_dead_items_with_the_same_name_are_both_kept() {
     let (_server, zk) = start_with_client().await;
     for _ in 0..2 {
         Queue::new(&zk, "/q").put("not a number").await.unwrap();
-        let numbers = Queue::<u32>::with_codec(&zk, "/q", Json);
+        let numbers = number_queue(&zk, "/q");
         numbers.put(&1).await.unwrap();
         assert_eq!(or_timeout(numbers.items().next()).await, Some(Ok(1)));
         zk.delete("/q").await.unwrap();
@@ -360,7 +364,7 @@ async fn the_fence_of_a_former_consumer_fails_while_another_one_has_the_item() {
 #[tokio::test]
 async fn a_lost_reply_neither_loses_nor_doubles_a_batch() {
     let (server, [client]) = start_with_proxied_clients().await;
-    let queue = Queue::<u32>::with_codec(&client.zk, "/q", Json);
+    let queue = number_queue(&client.zk, "/q");
     client.zk.ensure("/q").await.unwrap();
     queue.put_all(&[]).await.unwrap();
     let put = queue.put_all(&[1, 2, 3, 4, 5]);
@@ -404,12 +408,7 @@ async fn a_batch_waits_until_it_fits_and_skips_dead_items() {
     queue.put_all(["1", "not a number", "2"]).await.unwrap();
     let attempt = run_until_blocked(&zk, queue.put_all(["3", "4"])).await;
     assert!(attempt.is_none());
-    let batch = or_timeout(
-        Queue::<u32>::with_codec(&zk, "/q", Json)
-            .item_batches(9)
-            .next(),
-    )
-    .await;
+    let batch = or_timeout(number_queue(&zk, "/q").item_batches(9).next()).await;
     assert_eq!(batch, Some(Ok(vec![1, 2])));
     assert_eq!(sorted_children(&zk, "/q-dead").await.len(), 1);
     let refused = or_timeout(queue.put_all(["0"; 5])).await;
@@ -426,16 +425,13 @@ async fn consumers_with_overlapping_batches_take_each_item_once() {
     for count in [1, 7, 20, 50] {
         let (zk, taken) = (connect_to(&server).await, taken.clone());
         consumers.spawn(async move {
-            let mut batches = Queue::<u32>::with_codec(&zk, "/q", Json).item_batches(count);
+            let mut batches = number_queue(&zk, "/q").item_batches(count);
             while let Some(batch) = batches.next().await {
                 taken.send(batch.unwrap()).unwrap();
             }
         });
     }
-    let (queue, items) = (
-        Queue::<u32>::with_codec(&zk, "/q", Json),
-        Vec::from_iter(0..ITEMS),
-    );
+    let (queue, items) = (number_queue(&zk, "/q"), Vec::from_iter(0..ITEMS));
     for batch in items.chunks(30) {
         queue.put_all(batch).await.unwrap();
     }
@@ -759,7 +755,7 @@ async fn a_tenant_needs_rights_only_on_the_path_of_the_queue() {
     let options = QueueOptions::default().items_max(3);
     let bytes = Queue::with_options(&zk, "/tenants/q", options);
     bytes.put_all(["no number", "1", "2"]).await.unwrap();
-    let numbers = Queue::<u32>::with_codec(&zk, "/tenants/q", Json);
+    let numbers = number_queue(&zk, "/tenants/q");
     let first = or_timeout(numbers.deliveries().next())
         .await
         .unwrap()
@@ -900,7 +896,7 @@ async fn a_consumer_that_has_read_an_old_item_spares_the_new_one() {
         let (server, zk) = start_with_client().await;
         let client = ProxiedClient::connect_without_extensions(&server).await;
         replace_queue(&zk, old).await;
-        let mut items = Queue::<u32>::with_codec(&client.zk, "/q", Json).items();
+        let mut items = number_queue(&client.zk, "/q").items();
         while client.count_requests(OpCode::GET_DATA) == 0 {
             assert!(items.next().now_or_never().is_none());
             client.wait_for_replies().await;
@@ -1022,7 +1018,7 @@ async fn a_dead_item_is_as_protected_as_the_item() {
         .put_all(["secret", "7"])
         .await
         .unwrap();
-    let mut numbers = Queue::<u32>::with_codec(&zk, "/q", Json).items();
+    let mut numbers = number_queue(&zk, "/q").items();
     assert_eq!(or_timeout(numbers.next()).await, Some(Ok(7)));
     assert_eq!(zk.get_acl("/q-dead/queue-0000000000").await.unwrap().0, acl);
 }

@@ -140,7 +140,8 @@ async fn a_consumer_needs_only_the_rights_of_curators_consumer() {
 #[tokio::test]
 async fn a_consumer_that_may_not_add_items_can_move_one_to_the_dead_items() {
     let (_server, zk) = start_with_consumer().await;
-    let mut numbers = Queue::<u32>::with_codec(&zk, "/q", Json).items();
+    let mut numbers =
+        Queue::<u32>::with_options(&zk, "/q", QueueOptions::default().codec(Json)).items();
     let mut dead = Queue::new(&zk, "/q-dead").items();
     tokio::select! {
         item = numbers.next() => panic!("{item:?}"),

@@ -97,7 +97,7 @@ async fn a_check_that_blocks_stops_neither_the_session_nor_other_recipes() {
             .and(sender.send(()))
             .map_err(|error| error.to_string())
     };
-    let _config = Config::with_check(&zk, "/limit", ConfigOptions::default(), check);
+    let _config = Config::with_options(&zk, "/limit", ConfigOptions::default().check(check));
     checks.recv_timeout(HANG_TIMEOUT).unwrap();
     or_timeout(TreeCache::new(&zk, "/limit").ready())
         .await

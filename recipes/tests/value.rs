@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use futures::FutureExt;
 use futures::future::join_all;
 use zk_client::{Client, Codec, Raw};
-use zk_recipes::value::IdOptions;
+use zk_recipes::value::{IdOptions, ValueOptions};
 use zk_recipes::{
     AtomicLong, AtomicValue, Error, IdAllocator, SharedCount, SharedValue, WorkerIds,
 };
@@ -76,7 +76,7 @@ async fn a_shared_value_is_followed_over_sessions() {
     let (server, zk, client) = start_direct_and_proxied().await;
     let mut count = SharedCount::new(&client.zk, "/count");
     assert_eq!(or_timeout(count.ready()).await.unwrap(), None);
-    let other = SharedValue::with_codec(&zk, "/count", Raw);
+    let other = SharedValue::with_options(&zk, "/count", ValueOptions::default().codec(Raw));
     for number in [1_i32, 2] {
         let data = Codec::encode(&zk_client::BigEndian, &number).unwrap();
         other.set(&data).await.unwrap();

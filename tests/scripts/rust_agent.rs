@@ -14,7 +14,7 @@ use tokio::sync::{Notify, mpsc};
 use zk_client::{BigEndian, Client, Parents, Raw};
 use zk_recipes::queue::{QueueFormat, QueueOptions};
 use zk_recipes::tasks::{TimeLeaseOptions, WorkOptions};
-use zk_recipes::value::IdOptions;
+use zk_recipes::value::{IdOptions, ValueOptions};
 use zk_recipes::{
     AtomicLong, AtomicValue, Barrier, DelayQueue, DoubleBarrier, Group, Guard, IdAllocator, Layout,
     LeaderLatch, LeaderSelector, LockOptions, Mutex, Partitioner, PersistentNode, PriorityQueue,
@@ -205,7 +205,7 @@ impl Agent {
                 IdAllocator::with_options(zk, path, options).next().await?;
             }
             "value" => {
-                AtomicValue::with_codec(zk, path, Raw)
+                AtomicValue::with_options(zk, path, ValueOptions::default().codec(Raw))
                     .set(&bytes::Bytes::from(ITEM))
                     .await?
             }

@@ -7,8 +7,6 @@ use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::ops::Node;
-
 /// Text or bytes that can be the data of a znode. Owned values are moved, and borrowed ones copied.
 ///
 /// ```
@@ -48,14 +46,6 @@ macro_rules! impl_into_data {
 impl_into_data!(Bytes, String, Vec<u8>, Box<[u8]>);
 
 /// Why a value cannot be encoded, or data cannot be decoded.
-///
-/// ```
-/// # use zk_client::*;
-/// let decode_port = |data: &[u8]| Utf8.decode(data)?.parse::<u16>().map_err(CodecError::new);
-/// assert_eq!(decode_port(b"2181")?, 2181);
-/// assert!(decode_port(b"http").is_err());
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("not a valid value: {0}")]
 pub struct CodecError(#[source] Arc<dyn Error + Send + Sync>);
@@ -76,7 +66,29 @@ impl CodecError {
     }
 }
 
-/// Converts values into the data of znodes, and back. Implement it for your own format.
+/// Converts the data of znodes into values. A program that only reads a format needs no [`Codec`].
+///
+/// ```
+/// # use zk_client::*;
+/// struct Decimal;
+///
+/// impl Decoder<u16> for Decimal {
+///     fn decode(&self, data: &[u8]) -> Result<u16, CodecError> {
+///         Utf8.decode(data)?.parse().map_err(CodecError::new)
+///     }
+/// }
+///
+/// assert_eq!(Decimal.decode(b"2181"), Ok(2181));
+/// ```
+pub trait Decoder<T> {
+    /// Returns the value of the data.
+    ///
+    /// # Errors
+    /// [`CodecError`] if the data is not valid.
+    fn decode(&self, data: &[u8]) -> Result<T, CodecError>;
+}
+
+/// A [`Decoder`] that also converts values into data. Implement both for your own format.
 ///
 /// ```
 /// # use zk_client::*;
@@ -87,22 +99,16 @@ impl CodecError {
 /// }
 ///
 /// zk.create("/limits", Json.encode(&Limits { requests: 100 })?).await?;
-/// let limits: Limits = zk.get("/limits").await?.decode(&Json)?;
+/// let limits: Limits = Json.decode(&zk.get("/limits").await?.data)?;
 /// assert_eq!(limits.requests, 100);
 /// # Ok(()) });
 /// ```
-pub trait Codec<T> {
+pub trait Codec<T>: Decoder<T> {
     /// Returns the data for a value.
     ///
     /// # Errors
     /// [`CodecError`] if the format cannot express the value.
     fn encode(&self, value: &T) -> Result<Bytes, CodecError>;
-
-    /// Returns the value of the data.
-    ///
-    /// # Errors
-    /// [`CodecError`] if the data is not valid.
-    fn decode(&self, data: &[u8]) -> Result<T, CodecError>;
 }
 
 /// JSON, through `serde`.
@@ -122,10 +128,12 @@ pub struct Json;
 impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     fn encode(&self, value: &T) -> Result<Bytes, CodecError> {
         let json = serde_json::to_vec(value).map_err(CodecError::new)?;
-        Codec::<T>::decode(self, &json)?;
+        Decoder::<T>::decode(self, &json)?;
         Ok(json.into())
     }
+}
 
+impl<T: DeserializeOwned> Decoder<T> for Json {
     fn decode(&self, data: &[u8]) -> Result<T, CodecError> {
         serde_json::from_slice(data).map_err(CodecError::new)
     }
@@ -146,7 +154,9 @@ impl Codec<String> for Utf8 {
     fn encode(&self, value: &String) -> Result<Bytes, CodecError> {
         Ok(Bytes::copy_from_slice(value.as_bytes()))
     }
+}
 
+impl Decoder<String> for Utf8 {
     fn decode(&self, data: &[u8]) -> Result<String, CodecError> {
         let text = std::str::from_utf8(data).map_err(CodecError::new)?;
         Ok(text.to_owned())
@@ -157,8 +167,7 @@ impl Codec<String> for Utf8 {
 ///
 /// ```
 /// # use zk_client::*;
-/// let data: Vec<u8> = Raw.decode(b"\xff")?;
-/// assert_eq!(data, [255]);
+/// assert_eq!(Raw.decode(b"\xff")?, &[255][..]);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -168,19 +177,11 @@ impl Codec<Bytes> for Raw {
     fn encode(&self, value: &Bytes) -> Result<Bytes, CodecError> {
         Ok(value.clone())
     }
-
-    fn decode(&self, data: &[u8]) -> Result<Bytes, CodecError> {
-        Ok(Bytes::copy_from_slice(data))
-    }
 }
 
-impl Codec<Vec<u8>> for Raw {
-    fn encode(&self, value: &Vec<u8>) -> Result<Bytes, CodecError> {
-        Ok(value.into_data())
-    }
-
-    fn decode(&self, data: &[u8]) -> Result<Vec<u8>, CodecError> {
-        Ok(data.to_vec())
+impl Decoder<Bytes> for Raw {
+    fn decode(&self, data: &[u8]) -> Result<Bytes, CodecError> {
+        Ok(Bytes::copy_from_slice(data))
     }
 }
 
@@ -200,7 +201,9 @@ macro_rules! impl_big_endian_codec {
             fn encode(&self, value: &$integer) -> Result<Bytes, CodecError> {
                 Ok(Bytes::copy_from_slice(&value.to_be_bytes()))
             }
+        }
 
+        impl Decoder<$integer> for BigEndian {
             fn decode(&self, data: &[u8]) -> Result<$integer, CodecError> {
                 let expected = size_of::<$integer>();
                 let wrong = || format!("{} bytes, expected {expected}", data.len());
@@ -212,16 +215,6 @@ macro_rules! impl_big_endian_codec {
 }
 
 impl_big_endian_codec!(i32, i64);
-
-impl Node {
-    /// Decodes the data of the znode; see [`Codec`].
-    ///
-    /// # Errors
-    /// [`CodecError`] if the data is not valid.
-    pub fn decode<T>(&self, codec: &impl Codec<T>) -> Result<T, CodecError> {
-        codec.decode(&self.data)
-    }
-}
 
 #[cfg(test)]
 mod tests {
@@ -252,10 +245,10 @@ mod tests {
 
     #[test]
     fn data_in_another_format_is_rejected() {
-        let error = Codec::<i32>::decode(&BigEndian, b"12345").unwrap_err();
+        let error = Decoder::<i32>::decode(&BigEndian, b"12345").unwrap_err();
         assert_eq!(error.to_string(), "not a valid value: 5 bytes, expected 4");
-        assert!(Codec::<String>::decode(&Utf8, b"\xff").is_err());
-        assert!(Codec::<u32>::decode(&Json, b"x").is_err());
+        assert!(Decoder::<String>::decode(&Utf8, b"\xff").is_err());
+        assert!(Decoder::<u32>::decode(&Json, b"x").is_err());
         assert!(Json.encode(&f64::NAN).is_err());
         let nested = (0..200).fold(serde_json::json!(1), |inner, _| vec![inner].into());
         assert!(Json.encode(&nested).is_err());

@@ -104,7 +104,7 @@ mod watch;
 
 #[cfg(feature = "blocking")]
 pub use blocking::Wait;
-pub use codec::{BigEndian, Codec, CodecError, IntoData, Json, Raw, Utf8};
+pub use codec::{BigEndian, Codec, CodecError, Decoder, IntoData, Json, Raw, Utf8};
 pub use config::{AnyCredentials, ClientConfig, Credentials};
 pub use driver::state_stream::{StateChange, StateStream};
 pub use error::{Error, ErrorKind, Outcome, Result};

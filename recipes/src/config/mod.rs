@@ -15,7 +15,7 @@ mod staged;
 mod store;
 mod subscriber;
 
-pub use store::{ConfigStore, Revision};
+pub use store::{ConfigStore, ConfigStoreOptions, Revision};
 pub use subscriber::{Config, ConfigOptions, ConfigValues};
 
 const STAGED_NODE: &str = "staged";

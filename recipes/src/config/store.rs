@@ -14,12 +14,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use tracing::warn;
 use zk_client::ops::{AclRule, has_same_readers};
-use zk_client::{Codec, CodecError, ErrorKind, Handle, Json, Node, Txn};
+use zk_client::{Codec, CodecError, Decoder, ErrorKind, Handle, Json, Node, Txn};
 
 use super::staged::StagedValue;
 use super::{HISTORY_NODE, REVISION_PREFIX, STAGED_NODE};
 use crate::core::arguments::{check_path, check_share};
 use crate::core::attempts::RetryExt;
+use crate::core::options::options;
 use crate::core::stale_reads::{is_stale_method, sync_unless_read_only};
 use crate::error::{Result, is_applied};
 use crate::layout::child_path;
@@ -56,6 +57,12 @@ pub struct ConfigStore<T, C = Json> {
     value: PhantomData<fn() -> T>,
 }
 
+options! {
+    /// Options of a [`ConfigStore`]. Empty data means that no value is published, so the codec must
+    /// return at least one byte.
+    ConfigStoreOptions<C = Json> {}
+}
+
 /// A value that was published.
 ///
 /// ```
@@ -81,7 +88,12 @@ pub struct Revision<T> {
 
 impl<T, C: Clone> Clone for ConfigStore<T, C> {
     fn clone(&self) -> Self {
-        Self::with_codec(&self.zk, &*self.path, self.codec.clone())
+        Self {
+            zk: self.zk.clone(),
+            path: self.path.clone(),
+            codec: self.codec.clone(),
+            value: PhantomData,
+        }
     }
 }
 
@@ -89,15 +101,19 @@ impl<T> ConfigStore<T> {
     /// Returns the configuration at `path`, in JSON. This sends no request.
     #[must_use]
     pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
-        Self::with_codec(zk, path, Json)
+        Self::with_options(zk, path, ConfigStoreOptions::default())
     }
 }
 
 impl<T, C> ConfigStore<T, C> {
-    /// Like [`new`](ConfigStore::new), for another format. Empty data means that no value is
-    /// published, so the codec must return at least one byte.
+    /// Like [`new`](ConfigStore::new), with options.
     #[must_use]
-    pub fn with_codec(zk: &Handle, path: impl Into<String>, codec: C) -> Self {
+    pub fn with_options(
+        zk: &Handle,
+        path: impl Into<String>,
+        options: ConfigStoreOptions<C>,
+    ) -> Self {
+        let (_, codec) = options.split_codec();
         let path = path.into();
         Self {
             zk: zk.retrying().for_recipe(&path, AclRule::Records),
@@ -129,7 +145,7 @@ impl<T, C> ConfigStore<T, C> {
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
     pub async fn get(&self) -> Result<Option<T>>
     where
-        C: Codec<T>,
+        C: Decoder<T>,
     {
         check_path(&self.path)?;
         sync_unless_read_only(&self.zk, &self.path).await?;
@@ -149,7 +165,7 @@ impl<T, C> ConfigStore<T, C> {
     /// revision is left out with a warning.
     pub async fn history(&self) -> Result<Vec<Revision<T>>>
     where
-        C: Codec<T>,
+        C: Decoder<T>,
     {
         check_path(&self.path)?;
         sync_unless_read_only(&self.zk, &self.path).await?;

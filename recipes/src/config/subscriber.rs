@@ -23,7 +23,7 @@ use tokio::runtime::{self, RuntimeFlavor};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
-use zk_client::{Codec, CodecError, Handle};
+use zk_client::{CodecError, Decoder, Handle, Json};
 
 use super::staged::StagedValue;
 use super::{STAGED_NODE, local_file};
@@ -37,8 +37,8 @@ use crate::error::{Error, Result};
 use crate::layout::child_path;
 
 options! {
-    /// Options of a [`Config`].
-    ConfigOptions {
+    /// Options of a [`Config`]. Its codec only needs to be a [`Decoder`].
+    ConfigOptions<C = Json> {
         /// Sets a local file for the last valid value. If a program starts while no server is
         /// reachable, it uses this value until it reaches one. An existing file keeps its mode, and
         /// a new file gets the mode 600. Default: none.
@@ -52,14 +52,42 @@ options! {
     }
 }
 
+impl<C> ConfigOptions<C> {
+    /// Adds a check for each decoded value. If the check rejects a value, it returns the reason.
+    /// Call this after [`codec`](ConfigOptions::codec).
+    pub fn check<T>(
+        self,
+        check: impl Fn(&T) -> Result<(), String>,
+    ) -> ConfigOptions<impl Decoder<T>>
+    where
+        C: Decoder<T>,
+    {
+        let (options, decoder) = self.split_codec();
+        options.codec(CheckedDecoder { decoder, check })
+    }
+}
+
+struct CheckedDecoder<D, F> {
+    decoder: D,
+    check: F,
+}
+
+impl<T, D: Decoder<T>, F: Fn(&T) -> Result<(), String>> Decoder<T> for CheckedDecoder<D, F> {
+    fn decode(&self, data: &[u8]) -> Result<T, CodecError> {
+        let value = self.decoder.decode(data)?;
+        (self.check)(&value).map_err(CodecError::new)?;
+        Ok(value)
+    }
+}
+
 /// Decodes and checks a value.
-type ValueDecoder<T> = Box<dyn Fn(&[u8]) -> Result<T, CodecError> + Send + Sync>;
+type ValueDecoder<T> = Box<dyn Decoder<T> + Send + Sync>;
 
 /// A configuration of type `T`. It follows the values that a [`ConfigStore`](crate::ConfigStore)
 /// publishes. The znode contains only the value, so any client can also write it. The format is
-/// JSON, unless you pass a [codec](Self::with_codec).
+/// JSON, unless you pass a [codec](ConfigOptions::codec).
 ///
-/// If a value cannot be decoded or does not pass the [check](Self::with_check), the `Config` logs a
+/// If a value cannot be decoded or fails the [check](ConfigOptions::check), the `Config` logs a
 /// warning and keeps the last valid value. It also keeps this value while there is no connection,
 /// while it may not read the znode, and after the znode was deleted. Instead of an invalid staged
 /// value, it uses the published one.
@@ -98,77 +126,40 @@ named_stream! {
     ConfigValues<T> => Result<Arc<T>>
 }
 
-impl<T: DeserializeOwned + Send + Sync + 'static> Config<T> {
-    /// Starts to follow the value at `path`. If the path is invalid, the first wait returns an
+impl<T: Send + Sync + 'static> Config<T> {
+    /// Starts to follow the JSON value at `path`. If the path is invalid, the first wait returns an
     /// error.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &Handle, path: impl Into<String>) -> Self
+    where
+        T: DeserializeOwned,
+    {
         Self::with_options(zk, path, ConfigOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_options(zk: &Handle, path: impl Into<String>, options: ConfigOptions) -> Self {
-        Self::with_check(zk, path, options, |_| Ok(()))
-    }
-
-    /// Like [`with_options`](Self::with_options), with a check for each value. If the check rejects
-    /// a value, it returns the reason.
-    #[must_use]
-    pub fn with_check(
+    pub fn with_options<C: Decoder<T> + Send + Sync + 'static>(
         zk: &Handle,
         path: impl Into<String>,
-        options: ConfigOptions,
-        check: impl Fn(&T) -> Result<(), String> + Send + Sync + 'static,
+        options: ConfigOptions<C>,
     ) -> Self {
-        let decode = move |data: &[u8]| {
-            let value = serde_json::from_slice(data).map_err(CodecError::new)?;
-            check(&value).map_err(CodecError::new)?;
-            Ok(value)
-        };
-        Self::start(zk, path.into(), options, Box::new(decode))
-    }
-}
-
-impl<T: Send + Sync + 'static> Config<T> {
-    /// Like [`new`](Self::new), for another format such as TOML. The codec can also reject values.
-    #[must_use]
-    pub fn with_codec(
-        zk: &Handle,
-        path: impl Into<String>,
-        codec: impl Codec<T> + Send + Sync + 'static,
-    ) -> Self {
-        Self::with_codec_and_options(zk, path, codec, ConfigOptions::default())
-    }
-
-    /// Like [`with_codec`](Self::with_codec), with options.
-    #[must_use]
-    pub fn with_codec_and_options(
-        zk: &Handle,
-        path: impl Into<String>,
-        codec: impl Codec<T> + Send + Sync + 'static,
-        options: ConfigOptions,
-    ) -> Self {
-        Self::start(
-            zk,
-            path.into(),
-            options,
-            Box::new(move |data| codec.decode(data)),
-        )
+        let (options, decoder) = options.split_codec();
+        Self::start(zk, path.into(), options, Box::new(decoder))
     }
 
     fn start(
         handle: &Handle,
         path: String,
         options: ConfigOptions,
-        decode: ValueDecoder<T>,
+        decoder: ValueDecoder<T>,
     ) -> Self {
         let zk = handle.clone();
         Self(LocalCopy::spawn(handle, |states| async move {
             let mut updater = ConfigUpdater {
                 path,
                 options,
-                decode,
+                decoder,
                 is_counted_as_stale: false,
                 states,
                 current_data: None,
@@ -242,7 +233,7 @@ struct ValidatedConfig<T> {
 struct ConfigUpdater<T> {
     path: String,
     options: ConfigOptions,
-    decode: ValueDecoder<T>,
+    decoder: ValueDecoder<T>,
     is_counted_as_stale: bool,
     states: watch::Sender<CopyState<Option<Arc<T>>>>,
     /// The bytes of the value that the readers have.
@@ -383,7 +374,7 @@ impl<T> ConfigUpdater<T> {
     /// Decodes and checks a value. Logs a warning with `path` if the value is invalid.
     fn decode(&self, path: &str, data: Bytes) -> Result<ValidatedConfig<T>> {
         let decode = || {
-            let value = allow_blocking(|| (self.decode)(&data))?;
+            let value = allow_blocking(|| self.decoder.decode(&data))?;
             Ok(ValidatedConfig {
                 data,
                 value: Arc::new(value),

@@ -3,9 +3,11 @@
 /// Declares a type with a default and a setter for each option. In
 /// `count(u32): Option<u32> = None`, the setter takes a `u32`. `as "humantime_serde"` names the
 /// serde module that reads and writes the option in a configuration file.
+///
+/// The options of a typed recipe also have a codec: `Name<C = Json>` (ADR 36).
 macro_rules! options {
     (
-        $(#[$doc:meta])* $name:ident {
+        $(#[$doc:meta])* $name:ident $(<$codec:ident = $default_codec:ident>)? {
             $(
                 $(#[$option_doc:meta])*
                 $option:ident($taken:ty): $type:ty = $default:expr $(, as $serde:literal)?;
@@ -16,17 +18,18 @@ macro_rules! options {
         #[derive(Debug, Clone, PartialEq, serde::Serialize, serde::Deserialize)]
         #[serde(default, deny_unknown_fields)]
         #[must_use = "options do nothing until a recipe gets them"]
-        pub struct $name {
+        pub struct $name $(<$codec = $default_codec>)? {
             $($(#[serde(with = $serde)])? $option: $type,)*
+            $(#[serde(skip)] codec: $codec,)?
         }
 
         impl Default for $name {
             fn default() -> Self {
-                Self { $($option: $default,)* }
+                Self { $($option: $default,)* $(codec: $default_codec,)? }
             }
         }
 
-        impl $name {
+        impl $(<$codec>)? $name $(<$codec>)? {
             $(
                 $(#[$option_doc])*
                 pub fn $option(mut self, $option: $taken) -> Self {
@@ -34,6 +37,27 @@ macro_rules! options {
                     self
                 }
             )*
+        }
+
+        options!(@codec $name [$($option)*] $($default_codec)?);
+    };
+
+    (@codec $name:ident [$($option:ident)*]) => {};
+
+    (@codec $name:ident [$($option:ident)*] $default_codec:ident) => {
+        impl $name {
+            /// Sets the format of the values. A configuration file cannot set it.
+            #[doc = concat!("Default: [`", stringify!($default_codec), "`].")]
+            pub fn codec<C>(self, codec: C) -> $name<C> {
+                $name { $($option: self.$option,)* codec }
+            }
+        }
+
+        impl<C> $name<C> {
+            /// Returns the other options, and the codec.
+            fn split_codec(self) -> ($name, C) {
+                ($name { $($option: self.$option,)* codec: $default_codec }, self.codec)
+            }
         }
     };
 }

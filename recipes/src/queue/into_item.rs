@@ -9,7 +9,8 @@ use zk_client::{Codec, CodecError, IntoData};
 /// # use zk_recipes::*;
 /// # zk_testkit::run_example(async |zk, _| {
 /// Queue::new(&zk, "/texts").put(&17.to_string()).await?;
-/// Queue::with_codec(&zk, "/numbers", zk_client::Json).put(&17_u32).await?;
+/// let options = queue::QueueOptions::default().codec(zk_client::Json);
+/// Queue::with_options(&zk, "/numbers", options).put(&17_u32).await?;
 /// # Ok(()) });
 /// ```
 #[diagnostic::on_unimplemented(note = "pass the item as `&{T}`")]

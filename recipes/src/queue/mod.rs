@@ -37,6 +37,8 @@ pub use zk_client::layout::QueueFormat;
 
 use std::time::Duration;
 
+use zk_client::Raw;
+
 use crate::core::arguments::{check_path, invalid_argument};
 use crate::core::options::options;
 use crate::error::Result;
@@ -45,7 +47,7 @@ options! {
     /// Options of a [`Queue`]. All clients of a queue must use the same format and the same paths.
     /// A limit of zero or an invalid path makes each operation fail with
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument).
-    QueueOptions {
+    QueueOptions<C = Raw> {
         /// Sets the format of the names and the data of the items. Default: the format of Curator's
         /// `DistributedQueue`.
         format(QueueFormat): QueueFormat = QueueFormat::default();

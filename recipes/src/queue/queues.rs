@@ -56,40 +56,21 @@ macro_rules! queue {
             /// Returns the queue of bytes at `path`. This sends no request.
             #[must_use]
             pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
-                Self::with_codec(zk, path, Raw)
-            }
-
-            /// Like [`new`](Self::new), with options.
-            #[must_use]
-            pub fn with_options(
-                zk: &Handle,
-                path: impl Into<String>,
-                options: QueueOptions,
-            ) -> Self {
-                Self::with_codec_and_options(zk, path, Raw, options)
+                Self::with_options(zk, path, QueueOptions::default())
             }
         }
 
         impl<T> $name<T> {
-            /// Returns the queue of values at `path`. This sends no request. Consumers move an item
-            /// that they cannot decode to the [dead items](QueueOptions::dead).
+            /// Like [`new`](Self::new), with options. With a [codec](QueueOptions::codec), the
+            /// items are values. Consumers move an item that they cannot decode to the
+            /// [dead items](QueueOptions::dead).
             #[must_use]
-            pub fn with_codec<C: Codec<T> + Send + Sync + 'static>(
+            pub fn with_options<C: Codec<T> + Send + Sync + 'static>(
                 zk: &Handle,
                 path: impl Into<String>,
-                codec: C,
+                options: QueueOptions<C>,
             ) -> Self {
-                Self::with_codec_and_options(zk, path, codec, QueueOptions::default())
-            }
-
-            /// Like [`with_codec`](Self::with_codec), with options.
-            #[must_use]
-            pub fn with_codec_and_options<C: Codec<T> + Send + Sync + 'static>(
-                zk: &Handle,
-                path: impl Into<String>,
-                codec: C,
-                options: QueueOptions,
-            ) -> Self {
+                let (options, codec) = options.split_codec();
                 let state = Arc::new(QueueState::new(zk, path.into(), options));
                 let is_raw = TypeId::of::<C>() == TypeId::of::<Raw>();
                 Self { state, codec: Arc::new(codec), is_raw }
@@ -173,7 +154,7 @@ queue! {
     ///   stops in between, the item is lost. This is compatible with Curator's `DistributedQueue`
     ///   without a `lockPath`, with its `SimpleDistributedQueue`, and with kazoo's `Queue`.
     ///
-    /// Items are bytes, or values with a [codec](Self::with_codec). They all stay in memory.
+    /// Items are bytes, or values with a [codec](QueueOptions::codec). They all stay in memory.
     ///
     /// ```
     /// # use zk_recipes::*;

@@ -14,6 +14,7 @@ use zk_client::{BigEndian, Codec, ErrorKind, Handle, Json, Node};
 
 use crate::core::arguments::invalid_argument;
 use crate::core::attempts::RetryExt;
+use crate::core::options::options;
 use crate::core::stale_reads::{is_stale_method, sync_unless_read_only};
 use crate::error::Result;
 
@@ -63,6 +64,11 @@ pub type AtomicLong = AtomicValue<i64, BigEndian>;
 /// A 32-bit counter, compatible with Curator's `DistributedAtomicInteger`. See [`AtomicLong`].
 pub type AtomicInteger = AtomicValue<i32, BigEndian>;
 
+options! {
+    /// Options of an [`AtomicValue`] or a [`SharedValue`](crate::SharedValue).
+    ValueOptions<C = Json> {}
+}
+
 impl<T, C: Clone> Clone for AtomicValue<T, C> {
     fn clone(&self) -> Self {
         Self {
@@ -79,14 +85,15 @@ impl<T, C: Codec<T> + Default> AtomicValue<T, C> {
     /// Returns the value at `path`. This sends no request.
     #[must_use]
     pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
-        Self::with_codec(zk, path, C::default())
+        Self::with_options(zk, path, ValueOptions::default().codec(C::default()))
     }
 }
 
 impl<T, C: Codec<T>> AtomicValue<T, C> {
-    /// Like [`new`](Self::new), with a codec.
+    /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_codec(zk: &Handle, path: impl Into<String>, codec: C) -> Self {
+    pub fn with_options(zk: &Handle, path: impl Into<String>, options: ValueOptions<C>) -> Self {
+        let (_, codec) = options.split_codec();
         let zk = zk.retrying();
         let path = path.into();
         Self {

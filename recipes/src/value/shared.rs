@@ -7,7 +7,7 @@ use std::ops::Deref;
 
 use zk_client::{BigEndian, Codec, Handle, Json};
 
-use super::AtomicValue;
+use super::{AtomicValue, ValueOptions};
 use crate::cache::NodeCache;
 use crate::error::Result;
 
@@ -45,18 +45,18 @@ impl<T, C: Codec<T> + Default> SharedValue<T, C> {
     /// Starts to follow the value at `path`.
     #[must_use]
     pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
-        Self::with_codec(zk, path, C::default())
+        Self::with_options(zk, path, ValueOptions::default().codec(C::default()))
     }
 }
 
 impl<T, C: Codec<T>> SharedValue<T, C> {
-    /// Like [`new`](Self::new), with a codec.
+    /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_codec(zk: &Handle, path: impl Into<String>, codec: C) -> Self {
+    pub fn with_options(zk: &Handle, path: impl Into<String>, options: ValueOptions<C>) -> Self {
         let path = path.into();
         Self {
             cache: NodeCache::new(zk, &*path),
-            value: AtomicValue::with_codec(zk, path, codec),
+            value: AtomicValue::with_options(zk, path, options),
         }
     }
 

@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use zk_client::{Client, Json};
 use zk_recipes::discovery::RecordType;
-use zk_recipes::queue::Deliveries;
+use zk_recipes::queue::{Deliveries, QueueOptions};
 use zk_recipes::tasks::{PartitionGuard, TaskGuard, TimeLeaseOptions};
 use zk_recipes::value::IdOptions;
 use zk_recipes::{
@@ -60,7 +60,7 @@ async fn main() -> Result<()> {
     };
     let [reader, writer] = [read, write].map(|name| RwLock::new(zk, format!("/{name}")));
     let shares = Partitioner::new(zk, "/shares", ["share-1", "share-2"]);
-    let typed = Queue::<u32>::with_codec(zk, "/typed", Json);
+    let typed = Queue::<u32>::with_options(zk, "/typed", QueueOptions::default().codec(Json));
     let counter = AtomicLong::new(zk, "/counter");
     let ids = IdAllocator::with_options(zk, "/ids", IdOptions::default().block(3));
     let finish = &Barrier::new(zk, "/finish");

@@ -154,7 +154,7 @@ define_pathless_operation! {
     /// ```
     /// # use zk_client::*;
     /// # zk_testkit::run_example(async |zk, _| {
-    /// let config = zk.get_config().await?.decode(&Utf8)?;
+    /// let config = Utf8.decode(&zk.get_config().await?.data)?;
     /// let members = config.lines().filter(|line| line.starts_with("server.")).count();
     /// # Ok(()) });
     /// ```

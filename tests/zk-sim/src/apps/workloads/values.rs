@@ -119,7 +119,7 @@ async fn follow_config(task: AppTask) {
             .ok_or_else(|| "invalid".into())
     };
     let options = ConfigOptions::default().client(task.app.to_string());
-    let mut values = Config::with_check(&task.zk, CONFIG_PATH, options, check).values();
+    let mut values = Config::with_options(&task.zk, CONFIG_PATH, options.check(check)).values();
     while let Some(value) = task.expect_item("configuration", values.next().await) {
         task.report(AppReport::Value(CONFIG_PATH, ValueReport::Shown(*value)));
     }

@@ -28,7 +28,7 @@ mod values;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use zk_client::{Codec as _, Json};
+use zk_client::{Decoder as _, Json};
 use zk_model::{NodeState, TreeModel, parent_of};
 use zk_proto::Zxid;
 use zk_recipes::cache::Snapshot;
