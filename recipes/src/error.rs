@@ -27,6 +27,14 @@ pub enum Error {
         /// The znode.
         path: String,
     },
+    /// Another client has changed the configuration since the caller has read it. See
+    /// [`ConfigStore::publish_if`](crate::ConfigStore::publish_if).
+    #[error("{path} has changed since that revision; read it again, and repeat your change")]
+    #[non_exhaustive]
+    Conflict {
+        /// The path of the configuration.
+        path: String,
+    },
     /// A value cannot be encoded, or data cannot be decoded.
     #[error(transparent)]
     Codec(#[from] CodecError),
@@ -75,6 +83,7 @@ impl Error {
             Self::Lost(lost) => lost.outcome,
             Self::Replaced { .. } | Self::Stopped => Outcome::Unknown,
             Self::CacheTooLarge { .. }
+            | Self::Conflict { .. }
             | Self::Codec(_)
             | Self::InvalidArgument { .. }
             | Self::InvalidLimit(_)

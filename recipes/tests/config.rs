@@ -503,3 +503,91 @@ async fn options_from_a_file_take_a_decoder_and_a_check() {
     wait_for_condition(|| config.current().as_deref() == Some(&3)).await;
     assert_eq!(std::fs::read(file).unwrap(), b"two");
 }
+
+/// The ways in which another editor can write the value 3.
+#[derive(Debug, Clone, Copy)]
+enum OtherEdit {
+    Publish,
+    Stage,
+    PublishAndStage,
+    DirectWrite,
+}
+
+/// Each request of a read and its conditional publication is delayed in turn, while another editor
+/// writes. The publication adds 10, so its result shows which value it has read.
+#[tokio::test]
+async fn a_conditional_publication_overwrites_no_edit_that_it_has_not_read() {
+    use OtherEdit::{DirectWrite, Publish, PublishAndStage, Stage};
+    use_test_runtime();
+    let (_server, zk, client) = start_direct_and_proxied().await;
+    for edit in [Publish, Stage, PublishAndStage, DirectWrite] {
+        let mut conflicts = 0;
+        for steps in 0.. {
+            let path = format!("/{edit:?}-{steps}");
+            let own = ConfigStore::<u32>::new(&client.zk, &*path);
+            let other = ConfigStore::<u32>::new(&zk, &*path);
+            other.publish(&1).await.unwrap();
+            other.stage(&2, 0.5).await.unwrap();
+            let write = async {
+                match edit {
+                    Publish | PublishAndStage => other.publish(&3).await.unwrap(),
+                    DirectWrite => zk.set(&*path, "3").await.map(drop).unwrap(),
+                    Stage => {}
+                }
+                if matches!(edit, Stage | PublishAndStage) {
+                    other.stage(&3, 0.5).await.unwrap();
+                }
+            };
+            let mut add = pin!(async {
+                let (value, revision) = own.get_with_revision().await?;
+                own.publish_if(&(value.unwrap() + 10), revision).await
+            });
+            let delayed = client.delay_nth_request(steps, add.as_mut(), write);
+            let Some(()) = delayed.await else {
+                break;
+            };
+
+            let mut expected = if matches!(edit, Stage) { 1 } else { 3 };
+            match or_timeout(add).await {
+                Ok(()) if conflicts == 0 => expected += 10,
+                Err(Error::Conflict { .. }) => conflicts += 1,
+                result => panic!("{path}: {result:?} after {conflicts} conflicts"),
+            }
+            assert_eq!(other.get().await.unwrap(), Some(expected), "{path}");
+        }
+        assert!(conflicts > 0, "{edit:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_lost_reply_is_no_conflict() {
+    let (_server, zk, client) = start_direct_and_proxied().await;
+    let own = ConfigStore::new(&client.zk, "/c");
+    let other = ConfigStore::new(&zk, "/c");
+    other.publish(&1).await.unwrap();
+    let (_, revision) = own.get_with_revision().await.unwrap();
+    let later = async { other.publish(&3).await.unwrap() };
+    client
+        .lose_reply_to(own.publish_if(&2, revision), later)
+        .await;
+    assert_eq!(other.get().await.unwrap(), Some(3));
+}
+
+#[tokio::test]
+async fn a_revision_of_a_deleted_configuration_is_outdated() {
+    let (_server, zk) = start_with_client().await;
+    let store = ConfigStore::new(&zk, "/c");
+    store.publish(&1).await.unwrap();
+    let (_, revision) = store.get_with_revision().await.unwrap();
+    let is_refused = async || {
+        matches!(
+            store.publish_if(&2, revision).await,
+            Err(Error::Conflict { .. })
+        )
+    };
+    zk.delete_all("/c").await.unwrap();
+    assert!(is_refused().await);
+    assert_eq!(zk.exists("/c").await.unwrap(), None);
+    store.publish(&1).await.unwrap();
+    assert!(is_refused().await);
+}

@@ -71,6 +71,19 @@ async fn publishers_without_admin_keep_revisions_private_and_stage_only_for_know
 }
 
 #[tokio::test]
+async fn a_conditional_publication_needs_no_history() {
+    let (_server, zk) = start_with_client().await;
+    let acl = [Acl::new(Perms::READ | Perms::WRITE, Id::anyone())];
+    zk.create("/c", "1").acl(acl).await.unwrap();
+    let store = ConfigStore::new(&zk, "/c");
+    let (_, revision) = store.get_with_revision().await.unwrap();
+    store.publish_if(&2, revision).await.unwrap();
+    let error = store.publish_if(&3, revision).await.unwrap_err();
+    assert!(matches!(error, Error::Conflict { .. }), "{error}");
+    assert_eq!(store.get().await, Ok(Some(2)));
+}
+
+#[tokio::test]
 async fn a_value_needs_only_read_and_write_even_if_it_has_had_children() {
     let (_server, zk) = start_with_client().await;
     zk.ensure("/c/child").await.unwrap();

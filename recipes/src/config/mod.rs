@@ -11,10 +11,12 @@
 //! fills it.
 
 mod local_file;
+mod revision_id;
 mod staged;
 mod store;
 mod subscriber;
 
+pub use revision_id::RevisionId;
 pub use store::{ConfigStore, ConfigStoreOptions, Revision};
 pub use subscriber::{Config, ConfigOptions, ConfigValues};
 

@@ -17,12 +17,12 @@ use zk_client::ops::{AclRule, has_same_readers};
 use zk_client::{Codec, CodecError, Decoder, ErrorKind, Handle, Json, Node, Txn};
 
 use super::staged::StagedValue;
-use super::{HISTORY_NODE, REVISION_PREFIX, STAGED_NODE};
+use super::{HISTORY_NODE, REVISION_PREFIX, RevisionId, STAGED_NODE};
 use crate::core::arguments::{check_path, check_share};
 use crate::core::attempts::RetryExt;
 use crate::core::options::options;
 use crate::core::stale_reads::{is_stale_method, sync_unless_read_only};
-use crate::error::{Result, is_applied};
+use crate::error::{Error, Result, is_applied};
 use crate::layout::child_path;
 
 /// The number of revisions that the history keeps.
@@ -82,7 +82,7 @@ pub struct Revision<T> {
     pub time: SystemTime,
     /// The published bytes.
     pub data: Bytes,
-    /// The value, or [`Error::Codec`](crate::Error::Codec) if the revision has another type.
+    /// The value, or [`Error::Codec`] if the revision has another type.
     pub value: Result<T>,
 }
 
@@ -126,8 +126,8 @@ impl<T, C> ConfigStore<T, C> {
     /// Publishes a value as the current value for all clients. This ends a staged rollout.
     ///
     /// # Errors
-    /// [`Error::Codec`](crate::Error::Codec) if the codec cannot encode the value.
-    /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
+    /// [`Error::Codec`] if the codec cannot encode the value.
+    /// [`Error::Client`] if a server refuses a request.
     ///
     /// # Cancel safety
     /// If you drop the future, the value may have been published.
@@ -135,25 +135,66 @@ impl<T, C> ConfigStore<T, C> {
     where
         C: Codec<T>,
     {
-        self.publish_data(&self.codec.encode(value)?).await
+        self.publish_data(&self.codec.encode(value)?, None).await
+    }
+
+    /// Like [`publish`](Self::publish), but only if the configuration still has this revision. So
+    /// two editors cannot overwrite each other's values or rollouts.
+    ///
+    /// ```
+    /// # use zk_recipes::*;
+    /// # zk_testkit::run_example(async |zk, _| {
+    /// let store = ConfigStore::<u32>::new(&zk, "/limit");
+    /// let (limit, revision) = store.get_with_revision().await?;
+    /// store.publish_if(&(limit.unwrap_or(100) * 2), revision).await?;
+    /// assert!(matches!(store.publish_if(&0, revision).await, Err(Error::Conflict { .. })));
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if the revision has changed. This call has then published nothing.
+    /// Otherwise as [`publish`](Self::publish).
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the value may have been published.
+    pub async fn publish_if(&self, value: &T, revision: RevisionId) -> Result<()>
+    where
+        C: Codec<T>,
+    {
+        self.publish_data(&self.codec.encode(value)?, Some(revision))
+            .await
     }
 
     /// Reads the current value. Returns `None` if no value has been published.
     ///
     /// # Errors
-    /// [`Error::Codec`](crate::Error::Codec) if the data cannot be decoded as `T`.
-    /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
+    /// [`Error::Codec`] if the data cannot be decoded as `T`.
+    /// [`Error::Client`] if a server refuses a request.
     pub async fn get(&self) -> Result<Option<T>>
     where
         C: Decoder<T>,
     {
         check_path(&self.path)?;
         sync_unless_read_only(&self.zk, &self.path).await?;
-        match self.zk.get(&*self.path).optional().await? {
-            // If the client created this znode only as the parent of the others, it has no data.
-            Some(node) if !node.data.is_empty() => Ok(Some(self.codec.decode(&node.data)?)),
-            _ => Ok(None),
-        }
+        self.decode_value(self.zk.get(&*self.path).optional().await?)
+    }
+
+    /// Like [`get`](Self::get), and also returns the revision for [`publish_if`](Self::publish_if).
+    ///
+    /// # Errors
+    /// As [`get`](Self::get).
+    pub async fn get_with_revision(&self) -> Result<(Option<T>, RevisionId)>
+    where
+        C: Decoder<T>,
+    {
+        check_path(&self.path)?;
+        sync_unless_read_only(&self.zk, &self.path).await?;
+        // Read the value last: the id must not belong to a rollout that follows a later value.
+        let staged = self.zk.exists(self.staged_path()).await?;
+        let node = self.zk.get(&*self.path).optional().await?;
+        let stat = node.as_ref().map(|node| &node.stat);
+        let revision = RevisionId::from_stats(stat, staged.as_ref());
+        Ok((self.decode_value(node)?, revision))
     }
 
     is_stale_method!(zk);
@@ -161,7 +202,7 @@ impl<T, C> ConfigStore<T, C> {
     /// Reads the newest 100 published values, beginning with the oldest.
     ///
     /// # Errors
-    /// [`Error::Client`](crate::Error::Client) if a server refuses a request. An unreadable
+    /// [`Error::Client`] if a server refuses a request. An unreadable
     /// revision is left out with a warning.
     pub async fn history(&self) -> Result<Vec<Revision<T>>>
     where
@@ -196,7 +237,7 @@ impl<T, C> ConfigStore<T, C> {
     pub async fn rollback(&self, number: i32) -> Result<()> {
         self.sync().await?;
         let data = self.read_revision(number).await?.data;
-        self.publish_data(&data).await
+        self.publish_data(&data, None).await
     }
 
     /// Begins a staged rollout. The given share of the clients, from 0 to 1, uses the value, and
@@ -205,7 +246,7 @@ impl<T, C> ConfigStore<T, C> {
     /// [`withdraw`](Self::withdraw) ends the rollout.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) if the share is not between 0
+    /// [`Error::InvalidArgument`] if the share is not between 0
     /// and 1. [`ErrorKind::NoAuth`] if the value would not reach all readers of the path, because
     /// the client [cannot copy its ACL](Handle::with_acl_of). Otherwise as
     /// [`publish`](Self::publish).
@@ -253,7 +294,7 @@ impl<T, C> ConfigStore<T, C> {
     /// this is not an error.
     ///
     /// # Errors
-    /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
+    /// [`Error::Client`] if a server refuses the request.
     pub async fn withdraw(&self) -> Result<()> {
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         while self.is_staged().await? {
@@ -266,18 +307,40 @@ impl<T, C> ConfigStore<T, C> {
         Ok(())
     }
 
-    async fn publish_data(&self, data: &[u8]) -> Result<()> {
+    fn decode_value(&self, node: Option<Node>) -> Result<Option<T>>
+    where
+        C: Decoder<T>,
+    {
+        match node {
+            // If the client created this znode only as the parent of the others, it has no data.
+            Some(node) if !node.data.is_empty() => Ok(Some(self.codec.decode(&node.data)?)),
+            _ => Ok(None),
+        }
+    }
+
+    async fn publish_data(&self, data: &[u8], expected: Option<RevisionId>) -> Result<()> {
         check_not_empty(data)?;
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
-            let mut txn = self.zk.txn();
-            if self.is_staged().await? {
-                txn = txn.delete(self.staged_path());
+            self.sync().await?;
+            // Read the value first: its version must not belong to a later rollout.
+            let current = self.zk.exists(&*self.path).await?;
+            let staged = self.zk.exists(self.staged_path()).await?;
+            let revision = RevisionId::from_stats(current.as_ref(), staged.as_ref());
+            if expected.is_some_and(|expected| expected != revision) {
+                return Err(Error::Conflict {
+                    path: self.path.clone(),
+                });
             }
-            let Some(current) = self.zk.exists(&*self.path).await? else {
+            let Some(current) = current else {
                 self.zk.ensure(&*self.path).await?;
                 continue;
             };
+
+            let mut txn = self.zk.txn();
+            if let Some(staged) = staged {
+                txn = txn.op(self.zk.delete(self.staged_path()).version(staged.version));
+            }
             let is_published = self.try_publish(txn, data, current.version).await?;
             if is_published {
                 return Ok(());

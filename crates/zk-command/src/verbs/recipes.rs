@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Subcommand, ValueEnum};
 use serde_json::{Value, json};
 use zk_recipes::cache::{CachedNode, Change};
-use zk_recipes::config::Revision;
+use zk_recipes::config::{Revision, RevisionId};
 use zk_recipes::queue::{QueueFormat, QueueOptions};
 use zk_recipes::tasks::{Standby, Task, TaskStatus};
 use zk_recipes::{
@@ -78,6 +78,9 @@ impl From<QueueFormatArg> for QueueFormat {
 pub(crate) enum ConfigVerb {
     /// Print the current value
     Get {
+        /// Print the id of the revision and a tab before the value, for `set --if-revision`
+        #[arg(long)]
+        revision: bool,
         /// The configuration
         path: String,
     },
@@ -86,6 +89,9 @@ pub(crate) enum ConfigVerb {
         /// Give it only to this share of the clients, from 0 to 1, until it is published
         #[arg(long, value_name = "SHARE")]
         stage: Option<f64>,
+        /// Fail if anybody has written since `get --revision` printed this id.
+        #[arg(long, value_name = "ID", conflicts_with = "stage")]
+        if_revision: Option<RevisionId>,
         /// The configuration
         path: String,
         /// The value, as JSON
@@ -280,18 +286,28 @@ pub(super) async fn run_config_verb(
 ) -> Result {
     let store = |path| ConfigStore::<Value>::new(session.chroot_handle(), path);
     match verb {
-        ConfigVerb::Get { path } => match store(path.clone()).get().await? {
+        ConfigVerb::Get {
+            revision: true,
+            path,
+        } => print_with_revision(out, &store(path)).await,
+        ConfigVerb::Get { path, .. } => match store(path.clone()).get().await? {
             Some(value) => print_json(out, value),
             None => Err(CliError::NodeMissing(path)),
         },
-        ConfigVerb::Set { stage, path, value } => {
+        ConfigVerb::Set {
+            stage,
+            if_revision,
+            path,
+            value,
+        } => {
             let value = serde_json::from_str(&value).map_err(|error| {
                 let hint = r#"write a text as '"text"'"#;
                 CliError::Usage(format!("the value is not JSON: {error}; {hint}"))
             })?;
-            match stage {
-                Some(share) => store(path.clone()).stage(&value, share).await?,
-                None => store(path.clone()).publish(&value).await?,
+            match (stage, if_revision) {
+                (Some(share), _) => store(path.clone()).stage(&value, share).await?,
+                (None, Some(revision)) => store(path.clone()).publish_if(&value, revision).await?,
+                (None, None) => store(path.clone()).publish(&value).await?,
             }
             Ok(out.print_if_json(json!({ "config": path }))?)
         }
@@ -475,6 +491,16 @@ fn print_text(out: Printer, what: &str, data: &[u8]) -> Result {
     Ok(out.print(&TextOrJson {
         json: json!({ what: text }),
         text,
+    })?)
+}
+
+/// A missing value is no error here, because its revision is the condition for a first value.
+async fn print_with_revision(out: Printer, store: &ConfigStore<Value>) -> Result {
+    let (value, revision) = store.get_with_revision().await?;
+    let text = value.as_ref().map(Value::to_string).unwrap_or_default();
+    Ok(out.print(&TextOrJson {
+        text: format!("{revision}\t{text}"),
+        json: json!({ "revision": revision.to_string(), "value": value }),
     })?)
 }
 

@@ -69,6 +69,25 @@ async fn configuration_is_published_watched_and_rolled_back() {
 }
 
 #[tokio::test]
+async fn only_one_editor_can_replace_a_revision() {
+    let server = TestServer::start().await.unwrap();
+    for (old, new) in [("\n", "1"), ("1\n", "2")] {
+        let read = run_zk(&server, "config get --revision /c").await;
+        let line = read.text();
+        let (revision, value) = line.split_once('\t').unwrap();
+        assert_eq!(value, old);
+        let set = format!("config set --if-revision {revision} /c");
+        expect_output(&server, &format!("{set} {new}"), "").await;
+        let refused = run_zk(&server, &format!("{set} 9")).await;
+        assert_eq!(refused.code, Some(1), "{}", refused.err);
+        assert!(refused.err.contains("/c has changed"), "{}", refused.err);
+    }
+    let refused = run_zk(&server, "config set --if-revision 1 /c 9").await;
+    assert_eq!(refused.code, Some(2), "{}", refused.err);
+    expect_output(&server, "config get /c", "2\n").await;
+}
+
+#[tokio::test]
 async fn members_are_listed_until_they_leave() {
     let server = TestServer::start().await.unwrap();
     let mut watch = spawn_zk(&server, &["group", "watch", "/g"]);
