@@ -29,7 +29,7 @@ pub(crate) enum Verb {
         /// The znode
         path: String,
     },
-    /// Read or change the configuration of an application
+    /// Print the ensemble's members; subcommands read or change an application's configuration
     #[command(
         args_conflicts_with_subcommands = true,
         after_help = "Without a subcommand, this is zkCli's short form of: zk get /zookeeper/config"
