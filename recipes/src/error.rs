@@ -67,7 +67,11 @@ impl Error {
     /// Whether a later attempt can succeed. See [`zk_client::Error::is_transient`].
     #[must_use]
     pub fn is_transient(&self) -> bool {
-        *self == Self::NotConnected || self.kind().is_some_and(ErrorKind::is_transient)
+        match self {
+            Self::Client(error) => error.is_transient(),
+            Self::NotConnected => true,
+            _ => false,
+        }
     }
 
     /// Whether the failed call may have had its effect. After [`Outcome::NotApplied`], you can

@@ -61,7 +61,8 @@ async fn a_candidate_and_a_view_continue_after_a_wrong_acl() {
     let closed = [Acl::new(Perms::ADMIN, Id::new("world", "anyone"))];
     zk.create(LOCK_DIR, "").acl(closed).await.unwrap();
     let latch = LeaderLatch::new(&zk, LOCK_DIR, "a");
-    let (mut roles, mut leaders) = (latch.roles(), latch.view().leaders());
+    let mut roles = latch.roles();
+    let mut leaders = LeaderView::new(&zk, LOCK_DIR).leaders();
     while or_timeout(roles.next()).await.unwrap().is_ok() {}
     assert!(roles.current().is_err() && leaders.next().await.unwrap().is_err());
     zk.set_acl(LOCK_DIR, [Acl::open()]).await.unwrap();

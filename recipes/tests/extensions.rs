@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
-use futures::{StreamExt, TryStreamExt};
 use zk_client::{Acl, Client, ErrorKind, Id, Perms};
 use zk_proto::{OpCode, Record as _};
 use zk_recipes::cache::Change;
@@ -295,9 +295,13 @@ async fn each_method_has_the_same_result_with_and_without_the_extensions() {
         }
         let hidden = [Acl::new(Perms::WRITE, Id::anyone())];
         zk.create("/q/other", "").acl(hidden).await.unwrap();
-        let pages = zk.child_pages("/q").with_data().count_max(2).into_stream();
-        let data = pages.map_ok(|child| child.node.map(|node| node.data));
-        let data: Vec<_> = data.try_collect().await.unwrap();
+        let mut pages = zk.child_pages("/q").with_data().count_max(2);
+        let mut data = Vec::new();
+        while let Some(page) = pages.try_next().await.unwrap() {
+            for child in page.children {
+                data.push(child.node.map(|node| node.data));
+            }
+        }
         assert_eq!(
             (data.len(), data[3].as_deref(), &data[4]),
             (5, Some(&b"3"[..]), &None)
@@ -358,13 +362,13 @@ async fn a_delivery_gets_the_oldest_item_without_a_list() {
     for n in 0..40 {
         let _lost = (n == 20).then(|| clients[0].1.drop_reply(OpCode::MULTI));
         jobs.push(streams[n % 4].next().await.unwrap().unwrap());
-        assert_eq!(jobs[n].data(), n.to_string().as_bytes());
+        assert_eq!(jobs[n].item(), n.to_string().as_bytes());
     }
     for (_, proxy) in &clients {
         assert!(!requests(proxy).contains(&OpCode::GET_CHILDREN2));
     }
     jobs.remove(20).nack().await.unwrap();
-    assert_eq!(streams[1].next().await.unwrap().unwrap().data(), b"20");
+    assert_eq!(streams[1].next().await.unwrap().unwrap().item(), "20");
 }
 
 #[tokio::test]

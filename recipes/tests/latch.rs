@@ -173,7 +173,7 @@ async fn a_candidate_takes_part_even_if_its_roles_are_not_read() {
     let watches = b.proxy.wait_for_request(OpCode::GET_DATA);
     let busy = latch(&b, "b").roles();
     or_timeout(watches).await;
-    let mut leaders = latch(&c, "c").view().leaders();
+    let mut leaders = LeaderView::new(&c.zk, LOCK_DIR).leaders();
     let mut next = async || {
         let leader = or_timeout(leaders.next()).await.unwrap().unwrap();
         leader.map(|leader| leader.id)

@@ -65,14 +65,14 @@ async fn an_item_belongs_to_its_consumer_until_it_is_returned(zk: Client) {
     }
     let (mut a, mut b) = (queue.deliveries(), queue.deliveries());
     let (first, second) = (next_delivery(&mut a).await, next_delivery(&mut b).await);
-    assert_eq!((first.data(), second.data()), (&b"1"[..], &b"2"[..]));
+    assert_eq!([first.item(), second.item()], ["1", "2"]);
     or_timeout(first.nack()).await.unwrap();
     let again = next_delivery(&mut b).await;
-    assert_eq!(again.data(), b"1");
+    assert_eq!(again.item(), "1");
     or_timeout(again.ack()).await.unwrap();
     or_timeout(second.nack()).await.unwrap();
     let second = next_delivery(&mut a).await;
-    assert_eq!(second.data(), b"2");
+    assert_eq!(second.item(), "2");
     or_timeout(second.ack()).await.unwrap();
     let third = next_delivery(&mut a).await;
     or_timeout(third.ack()).await.unwrap();
@@ -95,7 +95,7 @@ async fn another_consumer_gets_the_item_after_the_session_expires() {
     assert_term_lost(&or_timeout(old.ack()).await);
     or_timeout(new.ack()).await.unwrap();
     queue.put("2").await.unwrap();
-    assert_eq!(next_delivery(&mut lost).await.data(), b"2");
+    assert_eq!(next_delivery(&mut lost).await.item(), "2");
 }
 
 #[tokio::test]
@@ -150,12 +150,12 @@ async fn an_item_that_is_delivered_too_often_moves_to_the_dead_items() {
     let mut deliveries = queue.deliveries();
     for earlier in 0..2 {
         let delivery = next_delivery(&mut deliveries).await;
-        assert_eq!(delivery.data(), &b"bad"[..]);
+        assert_eq!(delivery.item(), "bad");
         assert_eq!(delivery.earlier_deliveries(), earlier);
         or_timeout(delivery.nack()).await.unwrap();
     }
     let good = next_delivery(&mut deliveries).await;
-    assert_eq!(good.data(), b"good");
+    assert_eq!(good.item(), "good");
     or_timeout(good.ack()).await.unwrap();
     assert_eq!(sorted_children(&zk, "/q-dead").await, ["queue-0000000000"]);
     assert!(queue.is_empty().await.unwrap());
@@ -271,7 +271,7 @@ async fn each_item_is_acknowledged_once_although_consumers_fail() {
         let mut deliveries = Queue::new(&client.zk, "/q").deliveries();
         loop {
             let delivery = deliveries.next().await.unwrap().unwrap();
-            let item = String::from_utf8(delivery.data().to_vec()).unwrap();
+            let item = String::from_utf8(delivery.item().to_vec()).unwrap();
             if delivery.ack().await.is_ok() {
                 *done.lock().unwrap().entry(item).or_default() += 1;
             }
@@ -676,7 +676,7 @@ async fn failed_items_come_back_alone_and_do_not_starve_the_others() {
             expected
         );
         for job in batch {
-            match job.data() {
+            match &job.item()[..] {
                 b"bad" => job.nack().await.unwrap(),
                 _ => job.ack().await.unwrap(),
             }
@@ -730,7 +730,7 @@ async fn an_unreadable_item_does_not_stop_the_others() {
     let mut items = queue.items();
     assert_eq!(take_item(&mut items).await, "1");
     let job = next_delivery(&mut Queue::new(&zk, "/q").deliveries()).await;
-    assert_eq!(job.data(), b"2");
+    assert_eq!(job.item(), "2");
     allow(Perms::ALL).await.unwrap();
     assert_eq!(take_item(&mut items).await, "hidden");
 }
@@ -762,7 +762,8 @@ async fn a_tenant_needs_rights_only_on_the_path_of_the_queue() {
         .unwrap();
     // A consumer with more rights sees the claim.
     let second = next_delivery(&mut Queue::new(&admin, "/tenants/q").deliveries()).await;
-    assert_eq!((*first.item(), second.data()), (1, &b"2"[..]));
+    assert_eq!(*first.item(), 1);
+    assert_eq!(second.item(), "2");
     or_timeout(bytes.put("3")).await.unwrap();
     tokio::try_join!(first.ack(), second.ack()).unwrap();
     assert_eq!(take_item(&mut bytes.items()).await, "3");
@@ -845,7 +846,7 @@ async fn a_consumer_reports_a_wrong_acl_and_continues() {
     or_timeout(deliveries.next()).await.unwrap().unwrap_err();
     allow(Perms::ALL).await.unwrap();
     assert_eq!(take_item(&mut items).await, "1");
-    assert_eq!(next_delivery(&mut deliveries).await.data(), b"2");
+    assert_eq!(next_delivery(&mut deliveries).await.item(), "2");
 }
 
 async fn replace_queue(zk: &Client, item: &str) {
@@ -864,7 +865,7 @@ async fn an_acknowledgement_spares_a_new_item_with_the_same_name() {
     client.wait_for_replies().await;
     assert_term_lost(&or_timeout(first.ack()).await);
     let second = next_delivery(&mut deliveries).await;
-    assert_eq!(second.data(), b"2");
+    assert_eq!(second.item(), "2");
 
     // This time, the comparison is lost with the connection.
     let isolated = client.isolate();
@@ -876,7 +877,7 @@ async fn an_acknowledgement_spares_a_new_item_with_the_same_name() {
     drop(isolated);
     assert_term_lost(&or_timeout(ack).await.unwrap());
     let third = next_delivery(&mut deliveries).await;
-    assert_eq!(third.data(), b"3");
+    assert_eq!(third.item(), "3");
 
     // This time, the comparison succeeds and the transaction is lost.
     let lost = client.proxy.drop_request(OpCode::MULTI);
@@ -886,7 +887,7 @@ async fn an_acknowledgement_spares_a_new_item_with_the_same_name() {
     replace_queue(&zk, "4").await;
     drop(isolated);
     assert_term_lost(&or_timeout(ack).await.unwrap());
-    assert_eq!(next_delivery(&mut deliveries).await.data(), b"4");
+    assert_eq!(next_delivery(&mut deliveries).await.item(), "4");
 }
 
 #[tokio::test]
@@ -950,7 +951,7 @@ async fn consumers_with_different_chroots_share_the_claims_or_are_refused() {
     let [outside, inside] = queues("/a");
     outside.put_all(["1", "2"]).await.unwrap();
     let _first = next_delivery(&mut inside.deliveries()).await;
-    assert_eq!(next_delivery(&mut outside.deliveries()).await.data(), b"2");
+    assert_eq!(next_delivery(&mut outside.deliveries()).await.item(), "2");
 
     let [outside, inside] = queues("/b");
     outside.put("1").await.unwrap();
@@ -1001,9 +1002,9 @@ async fn each_item_of_a_znode_with_several_items_is_delivered() {
     let queue = Queue::with_options(&zk, "/q", QueueOptions::default().deliveries_max(1));
     queue.put("c").await.unwrap();
     let mut deliveries = queue.deliveries();
-    for item in [b"a", b"b", b"c"] {
+    for item in ["a", "b", "c"] {
         let delivery = next_delivery(&mut deliveries).await;
-        assert_eq!(delivery.data(), item);
+        assert_eq!(delivery.item(), item);
         delivery.ack().await.unwrap();
     }
     assert_eq!(queue.len().await, Ok(0));

@@ -79,7 +79,10 @@ async fn a_conditional_publication_needs_no_history() {
     let (_, revision) = store.get_with_revision().await.unwrap();
     store.publish_if(&2, revision).await.unwrap();
     let error = store.publish_if(&3, revision).await.unwrap_err();
-    assert!(matches!(error, Error::Conflict { .. }), "{error}");
+    assert!(
+        matches!(error, zk_recipes::Error::Conflict { .. }),
+        "{error}"
+    );
     assert_eq!(store.get().await, Ok(Some(2)));
 }
 
@@ -142,9 +145,9 @@ async fn a_consumer_needs_only_the_rights_of_curators_consumer() {
     let read_only = Acl::new(Perms::READ, Id::anyone());
     zk.set_acl("/", [read_only]).await.unwrap();
     let mut deliveries = Queue::new(&zk, "/q").deliveries();
-    for item in [b"a", b"b"] {
+    for item in ["a", "b"] {
         let delivery = or_timeout(deliveries.next()).await.unwrap().unwrap();
-        assert_eq!(delivery.data(), item);
+        assert_eq!(delivery.item(), item);
         delivery.ack().await.unwrap();
     }
     assert!(zk.children("/q").await.unwrap().names.is_empty());

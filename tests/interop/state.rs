@@ -40,7 +40,7 @@ async fn curator_and_our_recipes_read_the_same_data() {
     let mut deliveries = Queue::new(&zk, "/curator/queue").deliveries();
     for item in ["a", "b"] {
         let delivery = deliveries.next().await.unwrap().unwrap();
-        assert_eq!(delivery.data(), item.as_bytes());
+        assert_eq!(delivery.item(), item.as_bytes());
         delivery.ack().await.unwrap();
     }
     let mut ranked = PriorityQueue::new(&zk, "/curator/ranked").items();
@@ -112,7 +112,7 @@ async fn kazoo_and_our_recipes_read_the_same_data() {
     let mut deliveries = locking.deliveries();
     for item in ["a", "b"] {
         let delivery = deliveries.next().await.unwrap().unwrap();
-        assert_eq!(delivery.data(), item.as_bytes());
+        assert_eq!(delivery.item(), item.as_bytes());
         delivery.ack().await.unwrap();
     }
     let count = SharedCount::new(&zk, "/kazoo/counter");

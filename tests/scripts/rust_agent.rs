@@ -149,7 +149,7 @@ impl Agent {
             "claim" => {
                 let mut jobs = Queue::with_options(zk, path, self.claimed.clone()).deliveries();
                 let job = jobs.next().await.context("the queue has ended")??;
-                ensure!(job.data() == ITEM.as_bytes());
+                ensure!(job.item() == ITEM.as_bytes());
                 self.observe(path, &job);
                 job.ack().boxed()
             }

@@ -26,8 +26,11 @@ use crate::session::token::SessionToken;
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ClientConfig {
-    /// The servers, and optionally a path that is the root of all others; see [`ConnectString`].
-    /// Default: `localhost:2181`.
+    /// The servers, and optionally a path that is the root of all others:
+    /// `zk1:2182,zk2,[::1]:2181/app`. The default port is 2181. Default: `localhost:2181`.
+    ///
+    /// With the feature `srv`, `dns-srv://zk.example.com/app` takes the servers from the SRV
+    /// records of one name. TLS and SASL use this name for every server.
     pub servers: String,
     /// How long the servers keep the session without activity of the client. The servers have their
     /// own limits, and [`SessionRef::timeout`](crate::SessionRef::timeout) returns the timeout that

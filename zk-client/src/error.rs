@@ -118,7 +118,7 @@ pub enum ErrorKind {
 impl ErrorKind {
     /// Whether the cause is temporary, so that the same request can succeed later.
     #[must_use]
-    pub const fn is_transient(&self) -> bool {
+    pub(crate) const fn is_transient(&self) -> bool {
         match self {
             Self::ConnectionLoss
             | Self::Timeout

@@ -111,7 +111,7 @@ pub use error::{Error, ErrorKind, Outcome, Result};
 pub use handle::builder::ClientBuilder;
 pub use handle::lease::Lease;
 pub use handle::{Client, Handle, SessionRef};
-pub use net::connect_string::{ConnectString, ConnectStringError, DEFAULT_PORT, HostPort};
+pub use net::connect_string::{ConnectString, ConnectStringError, HostPort};
 pub use net::resolve::Resolve;
 pub use net::transport::{Connect, Transport};
 pub use ops::owned::OwnedNode;
@@ -126,7 +126,7 @@ pub use watch::{OneShot, WatchStream};
 #[doc(no_inline)]
 pub use {
     async_trait::async_trait, bytes::Bytes, tokio::time::Instant,
-    tokio_util::sync::CancellationToken, uuid::Uuid,
+    tokio_util::sync::CancellationToken,
 };
 
 #[cfg(feature = "sasl")]
@@ -136,6 +136,8 @@ pub use zk_tls::{StoreFile, TlsConfig, rustls};
 
 // The values of ZooKeeper's data model. No other type of `zk-proto` appears in the interface.
 pub use zk_proto::{
-    Acl, CreateMode, DecodeError, ErrorCode, Id, OpCode, Path, PathError, Perms, SessionId, Stat,
-    Zxid,
+    Acl, DecodeError, ErrorCode, Id, OpCode, PathError, Perms, SessionId, Stat, Zxid,
 };
+// The recipes check their arguments with it.
+#[doc(hidden)]
+pub use zk_proto::Path;

@@ -20,7 +20,7 @@ impl From<Error> for ApiError {
             ErrorKind::BadVersion | ErrorKind::NodeExists | ErrorKind::NotEmpty => {
                 StatusCode::CONFLICT
             }
-            kind if kind.is_transient() => StatusCode::SERVICE_UNAVAILABLE,
+            _ if error.is_transient() => StatusCode::SERVICE_UNAVAILABLE,
             ErrorKind::Unreachable(_) | ErrorKind::Closed => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_REQUEST,
         };

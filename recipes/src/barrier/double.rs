@@ -197,7 +197,7 @@ impl BarrierGuard {
         let zk = lock_queue.zk.until_answered();
         let directory = &lock_queue.directory;
         let ready = child_path(directory, READY_NODE);
-        let (stat, now) = zk.exists(&*ready).with_zxid().await?;
+        let (stat, now) = zk.exists(&*ready).into_future().with_zxid().await?;
         // kazoo may have deleted "ready" already.
         let began = stat.map_or(now, |stat| stat.czxid);
 

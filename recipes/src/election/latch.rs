@@ -30,7 +30,6 @@ use crate::core::lock_options::LockOptions;
 use crate::core::lock_queue::{LockQueue, LockWaiter, Participant};
 use crate::core::stale_reads::is_stale_method;
 use crate::core::term::Term;
-use crate::election::view::LeaderView;
 use crate::error::{Error, LossReason, Result};
 use crate::layout::LockKind;
 use crate::resource::Resource;
@@ -171,12 +170,6 @@ impl LeaderLatch {
     }
 
     is_stale_method!(0.zk);
-
-    /// Returns a view that shows the current leader.
-    #[must_use]
-    pub fn view(&self) -> LeaderView {
-        LeaderView::new(&self.0.zk, &*self.0.directory)
-    }
 }
 
 /// The role that the task publishes.
@@ -378,7 +371,7 @@ guard! {
 
 impl LeaderGuard {
     /// Publishes a value that replaces the candidate's id. Other clients can read it with
-    /// [`LeaderView`].
+    /// [`LeaderView`](crate::LeaderView).
     ///
     /// # Errors
     /// [`Error::Lost`] if the leadership is lost. [`Error::Client`] if a server refuses the write.

@@ -27,18 +27,6 @@ pub struct Group {
     path: String,
 }
 
-/// The membership of a client in a [`Group`]. It ends when this value is dropped.
-///
-/// ```
-/// # use zk_recipes::{group::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// let group = Group::new(&zk, "/workers");
-/// let member: Member = group.join("host-1", "10.0.0.1:80");
-/// member.leave().await?;
-/// # Ok(()) });
-/// ```
-pub type Member = PersistentNode;
-
 impl Group {
     /// Returns the group at `path`. This sends no request.
     #[must_use]
@@ -51,7 +39,8 @@ impl Group {
 
     /// Joins the group. The id must be unique. If two clients use the same id, the newest client
     /// replaces the other one. If the id is not the name of a znode, every wait returns an error.
-    pub fn join(&self, id: &str, data: impl IntoData) -> Member {
+    /// The membership ends when you drop the returned value.
+    pub fn join(&self, id: &str, data: impl IntoData) -> PersistentNode {
         PersistentNode::join(&self.zk, &self.path, id, data)
     }
 

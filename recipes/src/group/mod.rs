@@ -6,6 +6,6 @@ mod node;
 mod ttl;
 
 pub use fleet::{Agent, Fleet, FleetEvent, FleetEvents, FleetOptions};
-pub use member::{Group, Member};
+pub use member::Group;
 pub use node::{PersistentNode, PersistentNodeOptions};
 pub use ttl::TtlNode;

@@ -381,6 +381,7 @@ impl Semaphore {
         let leases = zk
             .until_answered()
             .exists(&self.leases.directory)
+            .into_future()
             .with_zxid();
         let (leases, limit) = join(leases, self.read_limit(zk, None)).await;
         let (stat, zxid) = leases?;

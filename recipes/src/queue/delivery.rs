@@ -267,7 +267,7 @@ fn affects_all_claims(error: &zk_client::Error) -> bool {
 /// let queue = Queue::new(&zk, "/jobs");
 /// queue.put("resize 17").await?;
 /// let job: Delivery = queue.deliveries().next().await.unwrap()?;
-/// job.run(async { println!("{:?}", job.data()) }).await?;
+/// job.run(async { println!("{:?}", job.item()) }).await?;
 /// job.ack().await?;
 /// # Ok(()) });
 /// ```
@@ -280,14 +280,6 @@ pub struct Delivery<T = Bytes> {
     /// Whether the stream has returned this value, so that dropping it counts as a failure.
     is_delivered: bool,
     _time_limit_task: Option<AbortOnDropHandle<()>>,
-}
-
-impl Delivery {
-    /// The bytes of the [`item`](Self::item).
-    #[must_use]
-    pub fn data(&self) -> &[u8] {
-        self.item()
-    }
 }
 
 impl<T> Delivery<T> {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use zk_client::{Codec, CodecError, IntoData};
 
 /// An item for a queue of `T`. This is a `&T`. A queue of [`Bytes`] also takes text and bytes.
+/// Only this crate implements the trait.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -19,6 +20,7 @@ pub trait IntoItem<T> {
     ///
     /// # Errors
     /// As [`Codec::encode`].
+    #[doc(hidden)]
     fn encode_with(self, codec: &dyn Codec<T>) -> Result<Bytes, CodecError>;
 }
 

@@ -165,7 +165,7 @@ queue! {
     ///
     /// let mut jobs = queue.deliveries();
     /// while let Some(job) = jobs.next().await.transpose()? {
-    ///     match job.run(work(job.data())).await? {
+    ///     match job.run(work(job.item())).await? {
     ///         Ok(()) => job.ack().await?,
     ///         Err(_) => job.nack().await?,
     ///     }

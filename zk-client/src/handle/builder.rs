@@ -69,7 +69,7 @@ impl ClientBuilder {
     }
 
     /// The servers, and optionally a path that is the root of all others; see
-    /// [`ConnectString`](crate::ConnectString). Default: `localhost:2181`.
+    /// [`ClientConfig::servers`]. Default: `localhost:2181`.
     pub fn servers(mut self, servers: impl Into<String>) -> Self {
         self.config.servers = servers.into();
         self
@@ -266,6 +266,7 @@ impl ClientBuilder {
     /// [protected](crate::ops::Create::protected) names. Two clients of one ensemble must not have
     /// the same seed, because they would choose the same names. By default, the system provides the
     /// seed.
+    #[doc(hidden)]
     pub fn random_seed(mut self, seed: u64) -> Self {
         self.random = RandomSource::from_seed(seed);
         self

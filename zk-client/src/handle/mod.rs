@@ -658,6 +658,7 @@ impl SessionRef {
     }
 
     /// Returns a token that is cancelled when the session ends.
+    #[doc(hidden)]
     #[must_use]
     pub fn ended_token(&self) -> CancellationToken {
         self.info().end_token().child_token()

@@ -6,18 +6,11 @@ use std::str::FromStr;
 use zk_proto::{Path, PathError};
 
 /// The port of a server if the connect string names none.
-pub const DEFAULT_PORT: u16 = 2181;
+const DEFAULT_PORT: u16 = 2181;
 /// The prefix of a name with SRV records (`HostProviderFactory`, 3.10).
 const SRV_PREFIX: &str = "dns-srv://";
 
 /// The host name and port of a server.
-///
-/// ```
-/// # use zk_client::*;
-/// let servers: ConnectString = "zk1:2182".parse()?;
-/// assert_eq!(servers.hosts(), [HostPort { host: "zk1".into(), port: 2182 }]);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct HostPort {
     /// A host name or an address, without brackets.
@@ -40,9 +33,6 @@ impl fmt::Display for HostPort {
 
 /// A list of servers, and optionally a path that is the root of all others.
 ///
-/// With the feature `srv`, `dns-srv://zk.example.com/app` takes the servers from the SRV records of
-/// one name. TLS and SASL use this name for every server.
-///
 /// ```
 /// use zk_client::ConnectString;
 /// let list: ConnectString = "zk1:2182, zk2,[::1]:2181/app".parse()?;
@@ -51,6 +41,7 @@ impl fmt::Display for HostPort {
 /// assert_eq!(list.to_string(), "zk1:2182,zk2:2181,[::1]:2181/app");
 /// # Ok::<(), zk_client::ConnectStringError>(())
 /// ```
+#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectString {
     hosts: Vec<HostPort>,

@@ -140,6 +140,7 @@ define_pathless_operation! {
     /// assert!(file.starts_with(b"ZKSN"));
     /// # Ok(()) });
     /// ```
+    #[doc(hidden)]
     ReadSnapshot { offset: u64 }, Bytes,
     Request::Snapshot { offset },
     |response| match response {
@@ -211,7 +212,7 @@ impl Reconfig {
     }
 
     /// Changes the members only if the present configuration has this version.
-    pub fn from_config(mut self, version: i64) -> Self {
+    pub fn version(mut self, version: i64) -> Self {
         self.reconfig.current_config = Zxid(version);
         self
     }
@@ -237,6 +238,7 @@ impl Handle {
     }
 
     /// Reads the bytes of a snapshot file from `offset` on.
+    #[doc(hidden)]
     pub fn read_snapshot(&self, offset: u64) -> ReadSnapshot {
         ReadSnapshot {
             handle: self.clone(),

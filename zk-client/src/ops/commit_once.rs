@@ -243,7 +243,7 @@ impl IdempotencyKey {
         session.info().marker_refusals().remove(&refusal);
 
         let session = marker.session().clone();
-        let path = handle.prepend_chroot_unchecked(marker.keep().into_path());
+        let path = handle.prepend_chroot_unchecked(marker.keep().path().to_owned());
         let version = 0;
         let mut key = Self::new(session, IdleKey { path, version, acl });
         key.is_new = true;

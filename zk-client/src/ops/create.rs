@@ -62,12 +62,6 @@ impl Created {
         &self.path
     }
 
-    /// Returns the path as a `String`.
-    #[must_use]
-    pub fn into_path(self) -> String {
-        self.path
-    }
-
     /// The last part of the path.
     #[must_use]
     pub fn name(&self) -> &str {
@@ -182,6 +176,7 @@ impl Create {
 
     /// Like [`protected`](Self::protected), but with another prefix, for znodes that other
     /// libraries must recognize. The prefix must contain the whole UUID.
+    #[doc(hidden)]
     pub fn protected_as(mut self, prefix: fn(&Uuid) -> String) -> Self {
         self.protection_prefix = Some(prefix);
         self

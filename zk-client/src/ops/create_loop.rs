@@ -235,7 +235,7 @@ impl CreateLoop {
             vec![requested_path.to_owned()]
         };
         for path in candidates {
-            let (Some(stat), zxid) = zk.exists(&path).with_zxid().await? else {
+            let (Some(stat), zxid) = zk.exists(&path).into_future().with_zxid().await? else {
                 continue;
             };
             if self.create.is_ephemeral() && stat.ephemeral_owner != self.session.id().0 {

@@ -28,6 +28,7 @@ use crate::layout::MARKER_DIRECTORY;
 
 impl Handle {
     /// See [`ClientConfig::marker_directory`](crate::ClientConfig::marker_directory).
+    #[doc(hidden)]
     #[must_use]
     pub fn marker_directory(&self) -> &str {
         &self.shared_state().marker_directory

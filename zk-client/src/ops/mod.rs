@@ -38,7 +38,7 @@ pub use pages::{Child, ChildPage, ChildPages};
 pub use pending::Pending;
 pub use read::{
     Check, Children, Exists, ExistsWatched, Get, GetAcl, GetChildren, GetChildrenWatched,
-    GetWatched, Node, Sync,
+    GetWatched, Node, SyncRequest,
 };
 pub use take::Take;
 pub use tree::{Visited, Walk};
@@ -68,12 +68,6 @@ macro_rules! impl_operation {
             /// instead.
             pub fn submit(self) -> crate::ops::Pending<$output> {
                 self.start(crate::ops::pending::OverloadPolicy::Fail)
-            }
-
-            /// Sends the request as `.await` does, and also returns the zxid of the reply; see
-            /// [`Pending::with_zxid`](crate::ops::Pending::with_zxid). Call it after all options.
-            pub fn with_zxid(self) -> crate::ops::Pending<($output, zk_proto::Zxid)> {
-                self.into_future().with_zxid()
             }
         }
 

@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use futures::{Stream, StreamExt, TryStreamExt, stream};
 use zk_proto::path::join;
 use zk_proto::{ChildEntry, OpCode, PageCursor, PageRequest, Request, Response, Stat, Zxid};
 
@@ -102,6 +101,7 @@ impl ChildPages {
 
     /// Like [`with_data`](Self::with_data), but lets the server leave out the children whose
     /// [`mzxid`](Stat::mzxid) is at most `zxid`. Apache's server leaves out none.
+    #[doc(hidden)]
     pub fn changed_since(mut self, zxid: Zxid) -> Self {
         self.request.changed_since = Some(zxid);
         self.with_data()
@@ -154,15 +154,6 @@ impl ChildPages {
             Some(_) => self.read_listed_children().await.map(Some),
             None => self.receive_page(self.request_page()).await.map(Some),
         }
-    }
-
-    /// The children of all pages as a stream, which ends after an error.
-    pub fn into_stream(self) -> impl Stream<Item = Result<Child>> + Send + Unpin {
-        let pages = stream::try_unfold(self, |mut pages| async {
-            let page = pages.try_next().await?;
-            Result::<_>::Ok(page.map(|page| (stream::iter(page.children).map(Ok), pages)))
-        });
-        Box::pin(pages.try_flatten())
     }
 
     /// Requests the first page now, and collects the names of all pages, sorted. Unlike the reply
@@ -276,7 +267,10 @@ impl ListedChildren {
     async fn read_first(&mut self, count: usize, zk: &Handle, parent: &str) -> Result<Vec<Child>> {
         let mut reads = Vec::new();
         for name in self.names.iter().take(count) {
-            reads.push((name.clone(), zk.get(join(parent, name)).with_zxid()));
+            reads.push((
+                name.clone(),
+                zk.get(join(parent, name)).into_future().with_zxid(),
+            ));
         }
         let mut children = Vec::new();
         for (name, read) in reads {

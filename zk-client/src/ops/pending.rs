@@ -114,7 +114,7 @@ impl<T: Send + 'static> Pending<T> {
     }
 
     /// Also returns the zxid of the reply. The result reflects exactly the transactions up to this
-    /// one.
+    /// one. A builder becomes a `Pending` with `submit()` or `into_future()`.
     pub fn with_zxid(self) -> Pending<(T, Zxid)> {
         Pending::from_future(async move {
             let (value, zxid) = self.await_reply().await?;

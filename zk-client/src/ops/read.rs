@@ -317,7 +317,7 @@ define_read_operation! {
     /// synced.await?;
     /// # Ok(()) });
     /// ```
-    Sync, SYNC, (), to_unit,
+    SyncRequest, SYNC, (), to_unit,
     |path, _watch| Request::Sync { path }
 }
 
@@ -385,9 +385,10 @@ impl Handle {
         GetAcl::new(self, path.into())
     }
 
-    /// Waits until the server has applied every write that the leader has committed. See [`Sync`].
-    pub fn sync(&self, path: impl Into<String>) -> Sync {
-        Sync::new(self, path.into())
+    /// Waits until the server has applied every write that the leader has committed.
+    /// See [`SyncRequest`].
+    pub fn sync(&self, path: impl Into<String>) -> SyncRequest {
+        SyncRequest::new(self, path.into())
     }
 
     /// Checks that a znode exists or has a certain version.

@@ -126,6 +126,7 @@ impl Deadline {
 /// }
 /// # Ok(()) });
 /// ```
+#[doc(hidden)]
 #[derive(Debug)]
 pub struct Retry {
     handle: Handle,
@@ -136,6 +137,7 @@ pub struct Retry {
 
 impl Handle {
     /// Starts to count the attempts and the time of one operation.
+    #[doc(hidden)]
     #[must_use]
     pub fn retry(&self) -> Retry {
         Retry::new(self, None)

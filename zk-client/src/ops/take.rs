@@ -54,6 +54,7 @@ impl Take {
     }
 
     /// Skips each child whose name exists below `claims`.
+    #[doc(hidden)]
     pub fn skip_claimed(mut self, claims: impl Into<String>) -> Self {
         self.take.claims = Some(claims.into());
         self
@@ -62,6 +63,7 @@ impl Take {
     /// Like [`skip_claimed`](Self::skip_claimed), but leaves the children, and creates an ephemeral
     /// znode with the name of each below `claims`, as Curator's queues do with a `lockPath`.
     /// The contents need one more round trip. If that fails, the claims stay.
+    #[doc(hidden)]
     pub fn claim(mut self, claims: impl Into<String>) -> Self {
         self.take.claim_acl = Some(self.handle.acl().to_vec());
         self.skip_claimed(claims)

@@ -47,7 +47,7 @@ type SkipFn = Box<dyn Fn(&str, usize) -> bool + Send + Sync>;
 /// }
 /// # Ok(()) });
 /// ```
-#[must_use = "a walk reads nothing before next()"]
+#[must_use = "a walk reads nothing before try_next()"]
 pub struct Walk<T = ()> {
     read: ReadFn<T>,
     skip: SkipFn,
@@ -96,16 +96,11 @@ impl<T> Walk<T> {
     /// Returns the next znode, or `None` after the last one. It skips znodes that were deleted
     /// during the walk. After an error, the walk continues without that znode and its children.
     ///
-    /// # Cancel safety
-    /// If you drop the future, no znode is lost.
-    pub async fn next(&mut self) -> Option<Result<Visited<T>>> {
-        StreamExt::next(self).await
-    }
-
-    /// Like [`next`](Self::next), in the form for the operator `?`.
-    ///
     /// # Errors
     /// The error of the read. If the top does not exist, it is [`ErrorKind::NoNode`].
+    ///
+    /// # Cancel safety
+    /// If you drop the future, no znode is lost.
     pub async fn try_next(&mut self) -> Result<Option<Visited<T>>> {
         self.next().await.transpose()
     }
@@ -287,6 +282,7 @@ impl Handle {
     /// # Errors
     /// [`ErrorKind::NotEmpty`] if the subtree does not fit into one transaction.
     /// [`ErrorKind::Unimplemented`] if the server or its leader is Apache's.
+    #[doc(hidden)]
     pub async fn delete_all_atomically(&self, path: impl Into<String>) -> Result<()> {
         let request = |path| {
             let count_max = u32::MAX;

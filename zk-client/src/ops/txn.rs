@@ -180,6 +180,7 @@ impl Txn {
 
     /// Deletes an owned znode. If the transaction is applied, dropping or releasing the
     /// [`OwnedNode`] has no further effect. If it fails, the node remains owned.
+    #[doc(hidden)]
     pub fn release(mut self, node: &OwnedNode) -> Self {
         self.released.push(node.deleted_flag());
         let path = node
@@ -193,6 +194,7 @@ impl Txn {
     /// client searches for this znode. If it finds the znode, the transaction was applied.
     /// Otherwise the outcome is [unknown](Outcome::Unknown), because another client may have
     /// deleted the znode. The znode must be sequential or [protected](Create::protected).
+    #[doc(hidden)]
     pub fn own(self, create: CreateOwned) -> TxnOwned {
         TxnOwned {
             timeout: self.timeout,
@@ -307,6 +309,7 @@ impl_operation!(Txn => Vec<TxnResult>);
 /// let read = zk.txn().release(&write).own(read).await?;
 /// # Ok(()) });
 /// ```
+#[doc(hidden)]
 #[derive(Debug, Clone)]
 #[must_use = "a request is sent by .await or .submit()"]
 pub struct TxnOwned {

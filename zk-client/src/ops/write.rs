@@ -167,7 +167,7 @@ impl Handle {
     /// # Errors
     /// [`ErrorKind::InvalidPath`](crate::ErrorKind::InvalidPath). If a server rejects the deletion,
     /// the client logs it.
-    pub fn discard(&self, path: &str) -> Result<()> {
+    pub(crate) fn discard(&self, path: &str) -> Result<()> {
         let path = self.prepend_chroot(OpCode::DELETE, path.to_owned())?;
         let target = CleanupTarget::Path(path);
         self.send(DriverCommand::Cleanup {

@@ -56,7 +56,7 @@ impl SessionToken {
 
     /// The newest transaction that the session's client has seen.
     #[must_use]
-    pub fn last_zxid(&self) -> Zxid {
+    pub(crate) fn last_zxid(&self) -> Zxid {
         Zxid(self.last_zxid)
     }
 

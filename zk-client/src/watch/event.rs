@@ -102,12 +102,6 @@ impl WatchEvent {
         }
     }
 
-    /// Whether this is a gap.
-    #[must_use]
-    pub const fn is_gap(&self) -> bool {
-        matches!(self, Self::Gap { .. })
-    }
-
     pub(crate) fn map_path(self, change: impl FnOnce(String) -> String) -> Self {
         match self {
             Self::Created { path, zxid } => Self::Created {

@@ -126,7 +126,7 @@ async fn send_reconfig(zk: &Client, next: &EnsembleConfig) -> Result<EnsembleCon
     let reconfig = zk
         .reconfig()
         .members(lines.join(","))
-        .from_config(next.version().0);
+        .version(next.version().0);
     match reconfig.await {
         Ok(node) => parse_membership(&node.data),
         // A reconfig that causes an election can close the connection before the reply.

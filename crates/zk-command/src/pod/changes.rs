@@ -76,7 +76,7 @@ impl ChartPod {
         let joining = wanted.difference(&members).copied();
         let reports = self.request_reports(joining).await;
         if let Some(next) = decisions::plan_members(&members, &wanted, &reports) {
-            let reconfig = client.reconfig().from_config(config.version().0);
+            let reconfig = client.reconfig().version(config.version().0);
             let lines = self.names.server_lines(&next);
             match reconfig.members(lines.join(",")).await {
                 Ok(_) => self.print_members("changed the ensemble", &next),

@@ -118,7 +118,7 @@ pub(super) async fn reconfigure(session: &CliSession, out: Printer, args: Reconf
         reconfig = reconfig.leaving(ids);
     }
     if let Some(version) = version {
-        reconfig = reconfig.from_config(version);
+        reconfig = reconfig.version(version);
     }
     let node = reconfig.await?;
     let config = String::from_utf8_lossy(&node.data).into_owned();

@@ -92,7 +92,7 @@ pub(super) async fn create(session: &CliSession, out: Printer, args: CreateArgs)
     if let Some(acl) = acl {
         create = create.acl(acl.0);
     }
-    let created = create.await?.into_path();
+    let created = create.await?.path().to_owned();
     Ok(out.print(&CreatedOutput { created })?)
 }
 

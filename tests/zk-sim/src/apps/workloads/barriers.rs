@@ -46,7 +46,7 @@ async fn wait_at_barrier(mut task: AppTask) {
     let barrier = Barrier::new(&task.zk, BARRIER_PATH);
     while task.wait_think_time().await {
         let session = task.zk.session();
-        let Ok((_, seen)) = session.exists("/").with_zxid().await else {
+        let Ok((_, seen)) = session.exists("/").into_future().with_zxid().await else {
             continue;
         };
         // The next session may see an older state than this one.
