@@ -50,6 +50,10 @@ check_slow() {
     run_suite slow
 }
 
+check_clock() {
+    run_suite clock
+}
+
 check_e2e() {
     install_debian_packages strace curl jq openssl prometheus
     run_suite e2e

@@ -1,4 +1,8 @@
 //! Tests of the public interface. They are one binary, so shared code is compiled only once.
+#![cfg_attr(
+    not(feature = "_paused-clock"),
+    allow(dead_code, unused_imports, reason = "the omitted tests use them")
+)]
 
 mod barrier;
 mod cache;
@@ -11,6 +15,7 @@ mod ensemble;
 mod extensions;
 mod group;
 mod guards;
+#[cfg(feature = "_paused-clock")]
 mod idle_consumers;
 mod latch;
 mod load;

@@ -22,6 +22,7 @@ mod split;
 mod survey;
 mod target;
 #[cfg(test)]
+#[cfg(feature = "_paused-clock")]
 mod tests;
 mod word;
 

@@ -130,6 +130,7 @@ pub(super) fn contains_ip(addresses: &[SocketAddr], ip: IpAddr) -> bool {
 }
 
 #[cfg(test)]
+#[cfg(feature = "_paused-clock")]
 mod tests {
     use tokio::time::sleep;
 
