@@ -13,7 +13,8 @@ check_versions() {
     expect_version "the chart's appVersion" "$(sed -n 's/^appVersion: //p' deploy/helm/Chart.yaml)"
     expect_version "the first section of CHANGELOG.md" "$(sed -n '/^## /{s///p;q}' CHANGELOG.md)"
     sed -n 's/^zk-.* version = "\([^"]*\)".*/\1/p' Cargo.toml | while read -r required; do
-        expect_version "a crate in [workspace.dependencies]" "$required"
+        [[ $required == =* ]] || { echo "Cargo.toml requires '$required' without '='" && exit 1; }
+        expect_version "a crate in [workspace.dependencies]" "${required#=}"
     done
     for tag in $(git tag --points-at HEAD 'v*'); do
         expect_version "the tag $tag" "${tag#v}"
