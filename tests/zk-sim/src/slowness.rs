@@ -22,7 +22,7 @@ use crate::simulation::Simulation;
 const THIN_BYTES_PER_MS: u64 = 2_500;
 /// The share of one of two followers.
 const SHARED_BYTES_PER_MS: u64 = THIN_BYTES_PER_MS / 2;
-const SINGLE_WRITER: Burst = Burst {
+const SINGLE_WRITER: BurstWriters = BurstWriters {
     writer_count: 1,
     value_bytes: 100_000,
 };
@@ -37,7 +37,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// The clients that fill the links.
 #[derive(Debug, Clone, Copy)]
-struct Burst {
+struct BurstWriters {
     writer_count: usize,
     value_bytes: usize,
 }
@@ -52,7 +52,7 @@ pub fn check_slow_ensemble(seed: u64) -> Result<(), Violation> {
     let sync_time = Duration::from_millis(random.pick(&[0, 100, 600, 1_000, 1_000]));
     let (writer_count, value_bytes) =
         random.pick(&[(1, 10_000), (1, 100_000), (4, 100_000), (1, 500_000)]);
-    let burst = Burst {
+    let burst = BurstWriters {
         writer_count,
         value_bytes,
     };
@@ -129,7 +129,7 @@ impl Simulation {
     }
 
     /// The links of each server share 20 Mbit/s. Meanwhile one client dies.
-    fn saturate_all_links(&mut self, burst: Burst) -> StageResult {
+    fn saturate_all_links(&mut self, burst: BurstWriters) -> StageResult {
         let bytes_per_ms = THIN_BYTES_PER_MS / (self.servers.len() as u64 - 1);
         self.limit_bandwidth(|_| bytes_per_ms);
         let dead = self.clients.last_mut().expect("there are clients");
@@ -156,7 +156,7 @@ impl Simulation {
         let (value_bytes, percent) = self.ctx.random.pick(&[(100_000, 60), (500_000, 75)]);
         self.narrow_one_link(self.ctx.plan.voters, SHARED_BYTES_PER_MS * percent / 100)?;
         self.ctx.net.dials.clear();
-        self.run_burst(Burst {
+        self.run_burst(BurstWriters {
             value_bytes,
             ..SINGLE_WRITER
         })?;
@@ -203,7 +203,7 @@ impl Simulation {
     }
 
     /// Returns the throughput of the burst, in bytes per ms.
-    fn run_burst(&mut self, burst: Burst) -> StageResult<u64> {
+    fn run_burst(&mut self, burst: BurstWriters) -> StageResult<u64> {
         let write = Request::SetData {
             path: BURST_PATH.into(),
             data: Some(vec![1; burst.value_bytes].into()),
