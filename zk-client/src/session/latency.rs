@@ -10,7 +10,7 @@ use super::{ConnectionPhase, Session};
 
 /// The latest measurements. Each is zero at first.
 #[derive(Debug, Default)]
-pub(super) struct Latencies {
+pub(super) struct MeasuredLatencies {
     /// The time to open a connection, with TLS. This is one to three round trips.
     pub(super) dial: Duration,
     /// The time of a successful attempt to connect: the dial, the handshake and the login.

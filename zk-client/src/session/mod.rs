@@ -71,7 +71,7 @@ use close::CloseProgress;
 use connection::{EstablishedConnection, PendingRequest, RequestOrigin};
 use history_check::{HandshakeRefusals, HistoryCheck};
 use identities::Identities;
-use latency::Latencies;
+use latency::MeasuredLatencies;
 use request::is_repeatable;
 #[cfg(feature = "sasl")]
 pub(crate) use request::write_request;
@@ -249,7 +249,7 @@ pub(crate) struct Session<T> {
     attempt_began_at: Duration,
     /// How many attempts to connect have reached their time limit since the last connection began.
     timed_out_attempts: u32,
-    latencies: Latencies,
+    latencies: MeasuredLatencies,
     /// Set when the caller has closed or detached the client.
     closing: Option<CloseProgress>,
     state: State,
@@ -335,7 +335,7 @@ impl<T> Session<T> {
             earliest_request_deadline: None,
             attempt_began_at: Duration::ZERO,
             timed_out_attempts: 0,
-            latencies: Latencies::default(),
+            latencies: MeasuredLatencies::default(),
             closing: None,
             state: State::Connecting,
             output: BytesMut::new(),
