@@ -12,6 +12,7 @@ metadata:
 data:
   {{- with .Subcharts.zookeeper }}
   ZK_SERVER: {{ include "zk-server.connectString" . }}
+  ZK_SERVICE: {{ include "zk-server.serviceAddress" . }}
   {{- end }}
 ---
 apiVersion: v1
