@@ -1,5 +1,5 @@
-//! Lets the simulator of this project replace the time of day and the random numbers of all recipes
-//! on one thread. This module is not part of the stable API.
+//! Lets the simulator of this project replace the time of day, the random numbers and the poll
+//! interval of all recipes on one thread. This module is not part of the stable API.
 
 use std::cell::Cell;
 use std::thread::LocalKey;
@@ -8,10 +8,13 @@ use std::time::{Duration, SystemTime};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
+const DEFAULT_ACL_POLL_INTERVAL: Duration = Duration::from_secs(30);
+
 thread_local! {
     static ZNODE_VISITS: Cell<u64> = const { Cell::new(0) };
     pub(crate) static TIME_OF_DAY: Cell<Option<SystemTime>> = const { Cell::new(None) };
     static NEXT_SEED: Cell<Option<u64>> = const { Cell::new(None) };
+    static ACL_POLL_INTERVAL: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
 /// Runs `work` while the time of day stands still at `time`.
@@ -22,6 +25,11 @@ pub fn with_time_of_day<T>(time: SystemTime, work: impl FnOnce() -> T) -> T {
 /// Runs `work` with random numbers that depend only on `seed`.
 pub fn with_random_seed<T>(seed: u64, work: impl FnOnce() -> T) -> T {
     with_value(&NEXT_SEED, seed, work)
+}
+
+/// Runs `work` with recipes that read again after `interval` without an event.
+pub fn with_acl_poll_interval<T>(interval: Duration, work: impl FnOnce() -> T) -> T {
+    with_value(&ACL_POLL_INTERVAL, interval, work)
 }
 
 /// How often recipes have handled a cached znode on this thread since the last call. Tests measure
@@ -45,10 +53,9 @@ pub(crate) fn rng() -> StdRng {
 }
 
 /// The time after which a recipe reads again without an event. Servers drop the events of a znode
-/// that has become unreadable. In the simulator, polls would hide lost events.
+/// that has become unreadable.
 pub(crate) fn acl_poll_interval() -> Duration {
-    let is_simulated = TIME_OF_DAY.get().is_some();
-    Duration::from_secs(if is_simulated { 30_000 } else { 30 })
+    ACL_POLL_INTERVAL.get().unwrap_or(DEFAULT_ACL_POLL_INTERVAL)
 }
 
 fn with_value<V, T>(

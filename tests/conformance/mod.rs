@@ -36,7 +36,7 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Result, anyhow};
 use zk_proto::CreateMode;
-use zk_recipes::simulation::{with_random_seed, with_time_of_day};
+use zk_recipes::simulation::{with_acl_poll_interval, with_random_seed, with_time_of_day};
 use zk_testkit::raw::{RawClient, create};
 
 use descriptions::RECIPES;
@@ -44,6 +44,8 @@ use run::TableCell;
 
 /// The server must grant this timeout, and must delete no container within this time.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3600);
+/// Frequent polls of the recipes would hide lost events.
+const ACL_POLL_INTERVAL: Duration = Duration::from_secs(30_000);
 
 type Rule = fn(&mut TableCell) -> Result<Verdict>;
 
@@ -126,6 +128,7 @@ fn check_all_recipes(server: SocketAddr, has_extensions: bool) {
         while let Some((place, name, mut cell, check)) = next_cell() {
             let seed = cell.seed();
             let check = || catch_unwind(AssertUnwindSafe(|| check(&mut cell)));
+            let check = || with_acl_poll_interval(ACL_POLL_INTERVAL, check);
             let verdict = with_time_of_day(SystemTime::now(), || with_random_seed(seed, check));
             let has_panicked = run::take_panic();
             let verdict = verdict.ok().filter(|_| !has_panicked);

@@ -27,12 +27,14 @@ use sockets::{AppSockets, SocketNumber, SocketState};
 use task::AppSettings;
 use traffic::TrafficDecoder;
 use zk_proto::SessionId;
-use zk_recipes::simulation::{with_random_seed, with_time_of_day};
+use zk_recipes::simulation::{with_acl_poll_interval, with_random_seed, with_time_of_day};
 
 /// The times of day of two applications differ by less than this.
 pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_millis(200);
 /// The time of day at which a simulation begins: 2030-01-01.
 const START_SINCE_UNIX_EPOCH: Duration = Duration::from_secs(1_893_456_000);
+/// Frequent polls of the recipes would hide lost events.
+const ACL_POLL_INTERVAL: Duration = Duration::from_secs(30_000);
 
 #[derive(Debug)]
 pub(crate) struct SimApp {
@@ -227,7 +229,9 @@ impl SimApp {
         let skew = CLOCK_SKEW_MAX / 4 * u32::from(self.index % 4);
         let time = SystemTime::UNIX_EPOCH + START_SINCE_UNIX_EPOCH + ctx.now.since(SimTime(0));
         with_time_of_day(time + skew, || {
-            with_random_seed(ctx.random.next(), || running.runtime.advance(passed));
+            with_random_seed(ctx.random.next(), || {
+                with_acl_poll_interval(ACL_POLL_INTERVAL, || running.runtime.advance(passed));
+            });
         });
         running.flush_sockets(ctx, self.index, self.machine);
         for report in running.journal.take_reports() {
