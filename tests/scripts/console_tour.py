@@ -204,7 +204,7 @@ def visit_views(tour):
     tour.wait_for("Timeout", "127.0.0.1")
     tour.keep("sessions")
     tour.browser.find_element(By.CSS_SELECTOR, "tbody a").click()
-    tour.wait_for("Holds", "Waits for", "/app/")
+    tour.wait_for("Ephemeral znodes", "Waits for", "/app/")
 
     tour.click("Quotas")
     tour.wait_for("refuses more than 1,000", "Largest subtrees")
@@ -334,7 +334,8 @@ def visit_with_default_words(tour):
     assert by_ephemerals["1"][4:] == ["unknown"] * 5, by_ephemerals
     tour.keep("default-sessions")
     tour.browser.find_element(By.LINK_TEXT, by_ephemerals["1"][0]).click()
-    tour.wait_for("Holds 1", "Waits for unknown", "Watches unknown", "does not show its watches")
+    tour.wait_for("Ephemeral znodes 1", "Waits for unknown")
+    tour.wait_for("Watches unknown", "does not show its watches")
     assert "Nothing" not in tour.text()
 
     formats = """return import('/console/api.js').then((api) =>

@@ -426,7 +426,7 @@ pub(crate) async fn list_sessions(
             "id": shorten_id(&id),
             "connection": session.connection,
             "load": session.load,
-            "holds": session.ephemerals.count,
+            "ephemerals": session.ephemerals.count,
             "watches": session.watch_count(),
         }));
     }
@@ -463,7 +463,7 @@ pub(crate) async fn get_session(
     Json(json!({
         "id": id,
         "connection": session.connection,
-        "holds": session.ephemerals,
+        "ephemerals": session.ephemerals,
         "awaits": session.awaited,
         "watches": session.watches,
         "notes": list.notes,

@@ -426,7 +426,7 @@ async fn recipes_are_found_with_their_state() {
     let held = browser
         .get(&format!("client?id={}", session.as_str().unwrap()))
         .await;
-    assert!(held["holds"]["count"].as_u64() >= Some(4), "{held}");
+    assert!(held["ephemerals"]["count"].as_u64() >= Some(4), "{held}");
 }
 
 #[tokio::test]
@@ -451,17 +451,17 @@ async fn the_sessions_view_shows_nothing_that_acls_hide() {
     );
     let searched = browser.get(&format!("clients?text={id}")).await;
     assert!(searched["total"].is_u64(), "{searched}");
-    assert_eq!(hidden["holds"], json!({ "count": null, "paths": [] }));
+    assert_eq!(hidden["ephemerals"], json!({ "count": null, "paths": [] }));
 
     zk.create("/public", "").ephemeral().await.unwrap();
     let one_or_more = json!({ "at_least": 1 });
     assert_eq!(
-        browser.get("clients").await["sessions"][0]["holds"],
+        browser.get("clients").await["sessions"][0]["ephemerals"],
         one_or_more
     );
     let seen = browser.get(&details).await;
     assert_eq!(
-        seen["holds"],
+        seen["ephemerals"],
         json!({ "count": one_or_more, "paths": ["/public"] })
     );
     assert_eq!(seen["watches"], json!({ "count": null, "paths": [] }));
@@ -470,7 +470,7 @@ async fn the_sessions_view_shows_nothing_that_acls_hide() {
     assert_eq!(browser.get("clients").await["total"], Value::Null);
     browser.log_in_as_alice().await;
     let seen = browser.get(&details).await;
-    assert_eq!(seen["holds"]["count"], 2);
+    assert_eq!(seen["ephemerals"]["count"], 2);
     assert_eq!(seen["watches"]["paths"], json!(["/hers/b"]));
 }
 
@@ -498,7 +498,7 @@ async fn a_count_is_unknown_if_the_whitelist_withholds_its_list() {
     let shipped = lines.find_map(|line| line.strip_prefix("4lw.commands.whitelist="));
     let shipped = format!("{},dump", shipped.unwrap());
     let shipped = shipped.as_str();
-    for (words, total, holds, watches) in [
+    for (words, total, ephemerals, watches) in [
         ("*", json!(2), json!(0), json!(1)),
         (shipped, json!({ "at_least": 2 }), json!(0), Value::Null),
         ("srvr,cons,mntr,dump", json!(2), json!(0), Value::Null),
@@ -512,8 +512,8 @@ async fn a_count_is_unknown_if_the_whitelist_withholds_its_list() {
         let row = &list["sessions"][0];
         assert_eq!(list["total"], total, "{list}");
         assert_eq!(
-            (&row["holds"], &row["watches"]),
-            (&holds, &watches),
+            (&row["ephemerals"], &row["watches"]),
+            (&ephemerals, &watches),
             "{list}"
         );
         let address = row["connection"]["address"].as_str().unwrap();

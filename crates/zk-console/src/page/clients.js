@@ -28,7 +28,9 @@ export function show(main, [id], signal) {
 }
 
 function list({ sessions, matching, total, is_cut: isCut, notes }, search) {
-  const columns = ['Session', 'Client', 'Server', 'Holds', 'Watches', 'Work', 'Memory', 'Latency', 'Timeout'];
+  const columns = [
+    'Session', 'Client', 'Server', 'Ephemerals', 'Watches', 'Work', 'Memory', 'Latency', 'Timeout',
+  ];
   return [
     h('h1', {}, title),
     h('p', { class: 'lead' }, `The busiest first · ${plural(total, 'session')}`),
@@ -44,12 +46,12 @@ function list({ sessions, matching, total, is_cut: isCut, notes }, search) {
 
 const hints = (notes) => notes.map((note) => h('p', { class: 'hint', 'data-key': note }, note));
 
-function row({ id, connection, load, holds, watches }) {
+function row({ id, connection, load, ephemerals, watches }) {
   const cells = [
     h('a', { href: `#/clients/${id}` }, id),
     connection?.address ?? UNKNOWN,
     connection?.server ?? UNKNOWN,
-    number(holds),
+    number(ephemerals),
     number(watches),
     inUnit(load?.work_us_per_second, 'ms/s', 1000),
     bytes(load?.memory_bytes),
@@ -59,14 +61,14 @@ function row({ id, connection, load, holds, watches }) {
   return h('tr', { 'data-key': id }, cells.map((cell, index) => (index === 0 ? h('th', { scope: 'row' }, cell) : h('td', { class: cell === UNKNOWN && 'unknown' }, cell))));
 }
 
-function session({ id, connection, holds, awaits, watches, notes }) {
+function session({ id, connection, ephemerals, awaits, watches, notes }) {
   return [
     h('nav', { 'aria-label': 'Path' }, h('a', { href: '#/clients' }, 'All sessions')),
     h('h1', {}, `Session ${id}`),
     h('p', { class: 'lead' }, connection
       ? `${connection.address} is connected to ${connection.server}. It connected ${ago(connection.since_ms)}.`
       : 'No member shows a connection of this session. It may have ended, or its server does not show its connections.'),
-    paths('Holds', 'These znodes are deleted when the session ends.', holds),
+    paths('Ephemeral znodes', 'These znodes are deleted when the session ends.', ephemerals),
     paths('Waits for', 'The session gets its turn after these clients.', awaits),
     paths('Watches', 'The session learns of changes here.', watches),
     hints(notes),
