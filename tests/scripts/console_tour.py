@@ -147,6 +147,16 @@ class Tour:
         assert not messages, f"the browser's log: {messages}"
 
 
+def check_idle_rates(tour):
+    """The page's own four-letter words do not count as requests."""
+    idle_rates = """return [...document.querySelectorAll('.charts')]
+        .map((charts) => [...charts.querySelectorAll('.value')].map((value) => value.textContent))
+        .filter(([, latency]) => latency === 'no requests').map(([rate]) => rate)"""
+    wait = WebDriverWait(tour.browser, TIMEOUT_S)
+    rates = wait.until(lambda browser: browser.execute_script(idle_rates), "no server is idle")
+    assert set(rates) == {"0"}, rates
+
+
 def visit_views(tour):
     tour.wait_for("All 3 servers serve clients.", "Requests per second")
     # The data has less than one MiB, so this is the memory of the process.
@@ -160,6 +170,7 @@ def visit_views(tour):
     lines = WebDriverWait(tour.browser, TIMEOUT_S, 0.05).until(lambda it: it.execute_script(first_lines))
     # A server without requests has no latency. That is the second of its four charts.
     assert all("L" in line for index, line in enumerate(lines) if index % 4 != 1), lines
+    check_idle_rates(tour)
 
     tour.tab_to("Tree")
     tour.wait_for("app", "zookeeper", "Until somebody deletes it")

@@ -63,8 +63,10 @@ function remember(id, time, sample) {
 function rates(last, sample, time) {
   const grown = (name) => (sample[name] >= last[name] ? sample[name] - last[name] : NaN);
   const answers = grown('answers');
+  // The received packets include this page's four-letter words, but `srvr` has no better counter.
+  const requests = Number.isNaN(sample.answers) ? grown('received') : answers;
   return {
-    throughput: (1000 * grown('received')) / (time - last.time),
+    throughput: (1000 * requests) / (time - last.time),
     isIdle: answers === 0,
     // Without `mntr`, only the average since the start of the server is known.
     latency: Number.isNaN(sample.answers) ? sample.latency : grown('latency_sum_ms') / answers,
