@@ -159,8 +159,9 @@ def check_idle_rates(tour):
 
 def visit_views(tour):
     tour.wait_for("All 3 servers serve clients.", "Requests per second")
-    # The data has less than one MiB, so this is the memory of the process.
-    WebDriverWait(tour, TIMEOUT_S).until(lambda _: re.search("[MG]iB", tour.text()), "no memory is shown")
+    tour.wait_for("tree: 0 % of ", "iB (limits.treeBytes)")
+    memory = re.compile(r"Memory\s+[\d.,]+ [MG]iB")
+    WebDriverWait(tour, TIMEOUT_S).until(lambda _: memory.search(tour.text()), "no memory is shown")
     tour.keep("ensemble")
     # After a reload, the first charts have the samples of the servers.
     tour.wait_for_refreshes("api/ensemble")

@@ -30,7 +30,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 const STATS_CACHE_TTL: Duration = Duration::from_millis(900);
 
 /// The lines of `mntr` that the page shows.
-const MNTR_KEYS: [&str; 14] = [
+const MNTR_KEYS: [&str; 16] = [
     "zk_approximate_data_size",
     "zk_cnt_readlatency",
     "zk_cnt_updatelatency",
@@ -43,6 +43,8 @@ const MNTR_KEYS: [&str; 14] = [
     "zk_sum_updatelatency",
     "zk_synced_followers",
     "zk_synced_observers",
+    "zk_tree_bytes",
+    "zk_tree_limit_bytes",
     "zk_uptime",
     "zk_watch_count",
 ];

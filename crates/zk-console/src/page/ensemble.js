@@ -6,6 +6,9 @@ import { h, update } from './dom.js';
 
 export const title = 'Ensemble';
 
+/** `zk doctor` warns at the same share of the tree's limit. */
+const TREE_WARNING_PERCENT = 70;
+
 let members = [];
 /** The evidence that the servers are not one ensemble. */
 let splits = [];
@@ -142,7 +145,15 @@ function summary() {
   // All members have these figures, and this page's server shows them with any whitelist.
   const figures = { ...members.find((member) => member.is_own)?.figures, ...lead.figures };
   const { znodes, zk_global_sessions: sessions, zk_approximate_data_size: size } = figures;
-  return h('p', { class: 'lead' }, `${plural(znodes, 'znode')} · data: ${bytes(size)} · ${plural(sessions, 'session')}`);
+  const parts = [plural(znodes, 'znode'), `data: ${bytes(size)}`, plural(sessions, 'session')];
+  return h('p', { class: 'lead' }, [...parts, `tree: ${treeUsage(figures)}`].join(' · '));
+}
+
+function treeUsage({ zk_tree_bytes: used, zk_tree_limit_bytes: limit }) {
+  const percent = Math.floor((100 * used) / limit);
+  if (!Number.isFinite(percent)) return UNKNOWN;
+  const usage = `${number(percent)} % of ${bytes(limit)} (limits.treeBytes)`;
+  return percent < TREE_WARNING_PERCENT ? usage : `${usage}, and writes fail from 90 %`;
 }
 
 export function show(main, _parts, signal) {
