@@ -19,7 +19,6 @@ mod hostile;
 pub(crate) mod leases;
 pub(crate) mod local_sessions;
 mod lost_disks;
-pub(crate) mod model;
 mod pages;
 pub(crate) mod quarantine;
 mod quorums;

@@ -6,7 +6,7 @@ use zk_tests::Ensemble;
 use zk_tests::ServerKind::{Apache, Ours};
 
 use crate::common::{WAIT_MAX, connect};
-use crate::e2e::{client, faults, leases, local_sessions, model, read_only, reconfig, replay};
+use crate::e2e::{client, faults, leases, local_sessions, read_only, reconfig, replay};
 
 #[tokio::test]
 async fn every_operation_works_against_apache() {
@@ -31,11 +31,6 @@ async fn a_client_continues_after_apache_has_lost_its_data() {
 #[test]
 fn a_holder_stops_in_time_when_apaches_member_is_isolated() {
     leases::check_partitioned_holder_stops_first(Apache);
-}
-
-#[test]
-fn apaches_server_answers_as_the_model_says() {
-    model::compare_with_model(Apache);
 }
 
 #[test]

@@ -55,8 +55,6 @@ pub(crate) struct SimulationPlan {
     pub(crate) leader_serves: bool,
     /// `failover.timeoutMs`.
     pub(crate) failover_timeout: Duration,
-    /// Whether the leader may be Apache's server, which answers a sync without a quorum.
-    pub(crate) may_have_apache_leader: bool,
     /// Whether an operator changes the membership.
     pub(crate) has_reconfigs: bool,
     /// `db.autocreate`: whether a server accepts empty directories without the file `initialize`.
@@ -248,7 +246,6 @@ impl SimulationPlan {
             sync_limit: narrow_to_u32(random.between(2, 5)),
             leader_serves: random.chance(900),
             failover_timeout: Duration::ZERO,
-            may_have_apache_leader: false,
             has_reconfigs,
             creates_database: true,
             read_only_after: random

@@ -44,7 +44,7 @@ impl InvariantChecker {
     }
 
     /// Appends the next transaction to the history, and checks its result with the model.
-    pub(crate) fn append_to_ledger(&mut self, now: SimTime, zxid: Zxid, record: &Bytes) {
+    fn append_to_ledger(&mut self, now: SimTime, zxid: Zxid, record: &Bytes) {
         let last = self.newest_zxid();
         let follows = zxid == last.next() || zxid.epoch() > last.epoch() && zxid.counter() == 1;
         if !follows {

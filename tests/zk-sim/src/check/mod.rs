@@ -130,7 +130,6 @@ pub(crate) struct InvariantChecker {
     pub(crate) roles_left: u64,
     pub(crate) stall_costs: StallCosts,
     tick: Duration,
-    may_have_apache_leader: bool,
     has_local_sessions: bool,
     txn_bytes_max: Option<usize>,
     has_short_memory: bool,
@@ -168,7 +167,6 @@ impl InvariantChecker {
             roles_left: 0,
             stall_costs: StallCosts::default(),
             tick: plan.tick,
-            may_have_apache_leader: plan.may_have_apache_leader,
             has_local_sessions: plan.local_sessions != LocalSessions::Off,
             txn_bytes_max: plan.txn_bytes_max,
             has_short_memory: !plan.memory_plans.is_empty(),
@@ -208,7 +206,7 @@ impl InvariantChecker {
     }
 
     /// Whether the ensemble has ever created this session.
-    pub(crate) fn was_session_created(&self, session: SessionId) -> bool {
+    fn was_session_created(&self, session: SessionId) -> bool {
         self.created_sessions.contains(&session)
     }
 

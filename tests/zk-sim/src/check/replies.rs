@@ -131,13 +131,11 @@ impl InvariantChecker {
     }
 
     fn on_stale_sync(&mut self, now: SimTime, answered: &AnsweredRequest<'_>) {
-        if !self.may_have_apache_leader || matches!(answered.request, Request::QuorumSync { .. }) {
-            let what = format!(
-                "{answered:?}: the sync misses {}, which was acknowledged before",
-                answered.acked_zxid_at_send
-            );
-            self.fail_check(now, "C6", what);
-        }
+        let what = format!(
+            "{answered:?}: the sync misses {}, which was acknowledged before",
+            answered.acked_zxid_at_send
+        );
+        self.fail_check(now, "C6", what);
     }
 
     fn on_write_reply(&mut self, now: SimTime, answered: &AnsweredRequest<'_>) {

@@ -129,15 +129,6 @@ impl WatchChecker {
         Ok(())
     }
 
-    /// The zxid of the next event that is due, if the history has one.
-    pub(crate) fn next_due_zxid(&mut self, model: &TreeModel) -> Option<Zxid> {
-        while self.due_events.is_empty() {
-            let change = model.changes.get(self.next_change_index)?;
-            self.advance_to(model, change.zxid);
-        }
-        self.due_events.front().map(|&(zxid, ..)| zxid)
-    }
-
     /// Reads the changes up to a transaction, and notes the events that are due.
     fn advance_to(&mut self, model: &TreeModel, zxid: Zxid) {
         let (watches, due_events) = (&mut self.watches, &mut self.due_events);
