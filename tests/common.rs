@@ -1,5 +1,4 @@
 //! Steps that many suites share.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::fmt::Debug;
 use std::io::{BufRead, BufReader, Lines, Write};

@@ -1,4 +1,11 @@
 //! The suites that `cargo xtask` runs. They are one binary, because they share scenarios.
+#![expect(
+    clippy::disallowed_methods,
+    clippy::indexing_slicing,
+    clippy::print_stdout,
+    clippy::unwrap_used,
+    reason = "tests"
+)]
 
 mod common;
 mod conformance;

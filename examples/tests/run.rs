@@ -1,9 +1,4 @@
 //! The examples do what their documentation describes.
-#![expect(clippy::unwrap_used, reason = "a test")]
-#![expect(
-    clippy::print_stdout,
-    reason = "a failed test shows the output of its binary"
-)]
 
 use std::process::Stdio;
 use std::time::Duration;

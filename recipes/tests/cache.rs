@@ -1,5 +1,4 @@
 //! Caches: their contents after changes, lost connections, lost replies and expired sessions.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeMap;
 use std::time::Duration;

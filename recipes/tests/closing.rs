@@ -1,5 +1,4 @@
 //! A client that closes leaves no second holder, and loses no item.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

@@ -1,7 +1,5 @@
 //! Configuration: following, rejecting invalid values, rollbacks, staged rollouts, and starting
 //! without a server.
-#![expect(clippy::unwrap_used, reason = "a test")]
-#![expect(clippy::disallowed_methods, reason = "looks at the local file")]
 
 use std::pin::pin;
 use std::time::Duration;

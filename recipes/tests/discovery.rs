@@ -1,5 +1,4 @@
 //! Service discovery: registrations, the choice of an instance, and failed instances.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Every recipe on an ensemble of three servers. Two clients use different servers, and the leader
 //! is killed while they hold something or wait for it.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::ops::ControlFlow;
 use std::pin::pin;

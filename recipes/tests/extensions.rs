@@ -1,5 +1,4 @@
 //! The requests that the extensions save, and the same results without them.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! Znodes that are kept alive, groups and fleets. They must survive expired sessions, lost
 //! connections and lost replies.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

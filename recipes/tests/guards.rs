@@ -1,5 +1,4 @@
 //! Generic code can use and release every guard, and compare its fencing token.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Idle consumers of a queue: the bytes of an item, failed consumers, and bursts.
 //!
 //! The clock advances only when a test says so. So a slow machine wakes no further consumer.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::{Duration, SystemTime};
 
@@ -48,7 +47,6 @@ async fn expect_flat_bytes(small: (usize, usize), large: (usize, usize)) {
 }
 
 /// Returns the bytes of all consumers for one item, with one item in 10 s.
-#[expect(clippy::disallowed_methods, reason = "items are due at a time of day")]
 async fn measure_item_bytes((consumers, backlog): (usize, usize), has_claims: bool) -> usize {
     const ITEMS: usize = 5;
     let server = start_server_on_real_clock().await;

@@ -1,7 +1,6 @@
 //! An election has one leader. The leader keeps its znode over a reconnect and loses its role with
 //! the session. Every client can see the leader. The tickets name failures of other libraries that
 //! a test guards against.
-#![expect(clippy::disallowed_methods, reason = "a test")]
 
 use std::ops::ControlFlow;
 use std::time::Duration;

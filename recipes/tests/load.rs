@@ -1,5 +1,4 @@
 //! The requests of a busy service. The conformance suite has the rules for all recipes.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use futures::future::try_join_all;
 use zk_client::{Acl, Client, Id, OpCode, Perms};

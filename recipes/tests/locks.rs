@@ -1,7 +1,6 @@
 //! The common properties of all locks, semaphores and elections. They have one holder at a time,
 //! even if connections, replies and sessions are lost, and they leave no znode behind. Then follow
 //! the special properties of each.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! A mutex has one holder at a time, even if connections, sessions and znodes are lost. It leaves
 //! no znodes behind. The tickets name failures of other libraries that a test guards against.
-#![expect(clippy::disallowed_methods, reason = "a test")]
 
 use std::pin::pin;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Queues: the order of items, several consumers, lost replies, failed consumers and the formats of
 //! other libraries.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -182,7 +181,6 @@ async fn producers_wait_while_the_queue_is_full(zk: Client) {
 }
 
 #[tokio::test]
-#[expect(clippy::disallowed_methods, reason = "items are due at a time of day")]
 async fn priorities_and_times_determine_the_order() {
     let (_server, zk) = start_with_client().await;
     for format in [
@@ -648,10 +646,6 @@ async fn the_end_of_the_work_time_wakes_the_consumer() {
 }
 
 #[tokio::test]
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a slow machine only extends pauses"
-)]
 async fn a_failed_item_comes_back_after_a_growing_pause() {
     let (_server, zk) = start_with_client().await;
     let pause = Duration::from_millis(20);

@@ -1,6 +1,5 @@
 //! Full hard quotas. The conformance suite checks the removal and the release of each recipe; these
 //! tests cover the calls that it does not make.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

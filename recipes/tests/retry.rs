@@ -1,9 +1,4 @@
 //! Recipes pause after temporary errors, and give up a request that closes every connection.
-#![expect(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "a test measures time"
-)]
 
 use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};

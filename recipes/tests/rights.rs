@@ -1,5 +1,4 @@
 //! Users with different rights share a recipe. The conformance suite has the rules for all recipes.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use zk_client::{Acl, Client, ErrorKind, Id, Json, Outcome, Perms};
 use zk_recipes::queue::{QueueFormat, QueueOptions};

@@ -1,6 +1,5 @@
 //! Shared work: every item has one worker at a time, and another worker takes over when a worker
 //! stops.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

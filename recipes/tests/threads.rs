@@ -1,8 +1,4 @@
 //! Sessions and recipes on the threads of the library, which is the default.
-#![expect(
-    clippy::disallowed_methods,
-    reason = "a test starts and ends a process"
-)]
 
 use std::process::Command;
 use std::sync::mpsc;

@@ -1,5 +1,4 @@
 //! Recipes warn about what an operator must repair, and not about normal operation.
-#![expect(clippy::unwrap_used, reason = "a test reads its log")]
 
 use std::time::Duration;
 

@@ -9,8 +9,6 @@
 //! A description knows no rule, and a rule knows no recipe. Each run has its own znodes, clients
 //! and virtual clock. The clock stands still while the server works, so no result depends on the
 //! speed of the machine.
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
-#![expect(clippy::disallowed_methods, reason = "uses sockets and virtual time")]
 
 mod descriptions;
 mod families;

@@ -1,5 +1,4 @@
 //! The admin command `restore` keeps the promises of `docs/operators/restoring-over-http.md`.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::fs;
 use std::process::Command;

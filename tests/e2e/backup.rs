@@ -1,5 +1,4 @@
 //! The procedures of `docs/operators/backup-and-restore.md` work as the page shows them.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::fs;
 

@@ -1,6 +1,5 @@
 //! The procedures of `docs/operators/changing-servers.md` keep all data, and `zk member` refuses
 //! unsafe changes.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::fs;
 use std::io::{BufRead, BufReader};

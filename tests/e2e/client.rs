@@ -1,5 +1,4 @@
 //! Tests the client with real servers, ours and Apache's. Both run the same tests.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 use std::time::Duration;
 

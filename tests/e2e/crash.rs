@@ -4,8 +4,6 @@
 //! Each writer owns one znode, and writes a growing number into it. After a crash, the number must
 //! be between the last acknowledged and the last sent one. Each writer also creates sequential
 //! znodes. Every acknowledged one must exist.
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
-#![expect(clippy::disallowed_methods, reason = "writers are threads")]
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,10 +1,4 @@
 //! Each query of the Grafana dashboard has a result in a Prometheus that scrapes a busy ensemble.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::disallowed_methods,
-    reason = "a test"
-)]
 
 use std::net::SocketAddr;
 use std::process::Stdio;

@@ -1,10 +1,4 @@
 //! `zk doctor` and `zk ensemble` name what is wrong with real servers, and nothing else.
-#![expect(
-    clippy::disallowed_methods,
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a test"
-)]
 
 use std::fs;
 use std::net::SocketAddr;

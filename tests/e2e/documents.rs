@@ -1,6 +1,5 @@
 //! The documents name files and functions that exist, and are easy to read. `.ci/check-links`
 //! checks their links.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

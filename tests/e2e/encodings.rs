@@ -1,6 +1,5 @@
 //! Recipes that have no counterpart in Curator or kazoo keep the znodes of
 //! `golden/recipes/own.txt`. Otherwise, clients of different versions cannot work together.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

@@ -4,13 +4,6 @@
 //!
 //! A seed determines the order of the rounds and the servers that are hit. The tests print the
 //! seed, and `ZK_TESTS_SEED` sets it.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
-    clippy::disallowed_methods,
-    reason = "a test"
-)]
 
 use std::collections::BTreeMap;
 use std::thread;

@@ -1,5 +1,4 @@
 //! A leader logs each learner that connects from an address that no `server.N` line names.
-#![expect(clippy::disallowed_methods, reason = "a test")]
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,5 @@
 //! How long writes wait while a leader hands over, or while one server is slow. This must be much
 //! shorter than the time after which a leader gives up a silent server.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 use std::time::Duration;
 

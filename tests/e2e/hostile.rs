@@ -1,7 +1,5 @@
 //! Malicious clients. Whatever they send, the server continues, uses a limited amount of memory,
 //! and answers a well-behaved client at the same time.
-#![expect(clippy::unwrap_used, reason = "a test")]
-#![expect(clippy::print_stdout, reason = "names the attack that fails")]
 
 use std::thread;
 use std::time::Duration;

@@ -2,7 +2,6 @@
 //! leader answers the holder's pings for a while. Meanwhile the leader ends the session.
 //!
 //! A holder keeps its lock while our servers replace a silent leader.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::thread;
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! Local sessions through every member of an ensemble, with our servers only and together with
 //! Apache's. Only the member to which a client has connected knows its session. The first ephemeral
 //! makes the session global.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 use zk_proto::{
     Create, CreateMode, ErrorCode, MultiOp, MultiResult, OpCode, Request, Response, SessionId,

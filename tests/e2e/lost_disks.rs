@@ -1,6 +1,5 @@
 //! Members start on empty disks or on wrong volumes. Every acknowledged write is served, or the
 //! member that has it stops and keeps it.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::fs;
 use std::time::{Duration, Instant};

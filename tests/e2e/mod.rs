@@ -32,7 +32,6 @@ mod suspended_leader;
 mod tower;
 
 /// Prints and returns the seed of a test: `ZK_TESTS_SEED`, or else a new one.
-#[expect(clippy::disallowed_methods, clippy::print_stdout, reason = "a test")]
 fn seed() -> u64 {
     let seed = match std::env::var("ZK_TESTS_SEED") {
         Ok(seed) => seed.parse().expect("ZK_TESTS_SEED is a number"),

@@ -1,5 +1,4 @@
 //! A million children are listed in pages, with constant memory in the client and the server.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use zk_client::Client;
 use zk_tests::{ServerKind, ServerProcess, ServerSettings, peak_memory_bytes};

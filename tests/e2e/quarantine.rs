@@ -1,5 +1,4 @@
 //! Corrupt files, and leaders without the committed history, never cost the last copy of a write.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,6 +1,5 @@
 //! The settings in `zoo.cfg` that decide which servers are a quorum, which may lead, and which
 //! serve.
-#![expect(clippy::disallowed_methods, reason = "a test")]
 
 use tempfile::tempdir;
 use zk_testkit::raw::sync;

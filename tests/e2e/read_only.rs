@@ -1,7 +1,6 @@
 //! A member without a quorum serves clients that accept read-only servers (`readonlymode.enabled`).
 //! It closes their connections as soon as it is part of a quorum again. Our server and Apache's
 //! behave the same.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::io;
 use std::net::SocketAddr;

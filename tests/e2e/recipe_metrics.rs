@@ -1,5 +1,4 @@
 //! Metrics of locks and their client, as an exporter receives them.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,7 +2,6 @@
 //! voters and observers, and the leader itself leaves. No acknowledged write may be lost. Each
 //! server writes configuration files from which it can start again, and so can a server of the
 //! other kind.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::fs;
 use std::io::Read as _;

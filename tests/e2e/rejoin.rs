@@ -1,5 +1,4 @@
 //! A member returns to its ensemble in the memory of one tree, and receives only what it lacks.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::ops::Range;
 

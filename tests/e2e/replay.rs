@@ -6,9 +6,6 @@
 //!
 //! `golden/replay.txt` contains the order of the recordings, and what other sessions did between
 //! them.
-#![expect(clippy::unwrap_used, reason = "a test")]
-#![expect(clippy::indexing_slicing, reason = "a test")]
-#![expect(clippy::print_stdout, reason = "prints its progress")]
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs;

@@ -1,5 +1,4 @@
 //! The procedures of `docs/operators/tls-and-sasl.md` work, and so does `zk-server dev --tls`.
-#![expect(clippy::disallowed_methods, reason = "a test")]
 
 use std::fs;
 use std::net::TcpStream;

@@ -1,6 +1,5 @@
 //! A leader is suspended while its clients stay connected. Meanwhile the other members elect
 //! another leader and continue. Everything that these clients receive afterwards must be correct.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

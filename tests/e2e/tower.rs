@@ -1,9 +1,4 @@
 //! A load balancer of `tower` that uses the instances of a service.
-#![expect(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "a test that opens sockets"
-)]
 
 use std::collections::BTreeSet;
 use std::io;

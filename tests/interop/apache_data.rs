@@ -1,6 +1,5 @@
 //! The servers exchange data directories. Our server serves Apache's data with equal znodes,
 //! Stats and ACLs, and Apache's server serves ours.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeMap;
 use std::fs;

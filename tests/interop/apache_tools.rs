@@ -1,7 +1,5 @@
 //! Apache's own tools read our files: `TxnLogToolkit` every log, and `SnapshotFormatter` every
 //! snapshot. Apache's server replays all our logs, and computes the same digests as they contain.
-#![expect(clippy::disallowed_methods, reason = "runs programs")]
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -1,6 +1,5 @@
 //! A backup of a million znodes under writes has exactly the writes up to its zxid. The restored
 //! ensemble and Apache's server both serve it.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::collections::BTreeMap;
 use std::fs;

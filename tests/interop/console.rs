@@ -1,5 +1,4 @@
 //! The web console shows a live ensemble in a browser.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::path::Path;
 

@@ -3,8 +3,6 @@
 //! without a reply between them, because the ephemerals of a closed session have no order.
 //!
 //! The generator leaves out requests that 3.8.0 and 3.9.5 answer differently, and explains why.
-#![expect(clippy::unwrap_used, reason = "a test")]
-#![expect(clippy::indexing_slicing, reason = "a test")]
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! The extensions work while leadership moves between both kinds of servers, and Apache's server
 //! reads the transactions that they become.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! Curator's clients notice no change of the leader, if their own server survives: no SUSPENDED,
 //! no ConnectionLoss, and no lost `LeaderLatch`. Each of their writes is applied once.
-#![expect(clippy::disallowed_methods, reason = "waits while faults last")]
 
 use std::io::Write;
 use std::thread;

@@ -1,7 +1,5 @@
 //! Sends four-letter words to Apache's server and to this one. After the same requests, the answers
 //! must be equal line by line, except for values that depend on the server.
-#![expect(clippy::unwrap_used, reason = "a test")]
-#![expect(clippy::disallowed_methods, reason = "opens sockets")]
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};

@@ -1,6 +1,5 @@
 //! Four-letter words, sent to the members of an ensemble. The answers contain the figures of each
 //! member's role. The same is true for Apache's servers.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use zk_proto::CreateMode;
 use zk_tests::{Ensemble, EnsembleSettings, RawClient, ServerKind, ServerMode, create};

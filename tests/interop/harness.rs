@@ -1,7 +1,5 @@
 //! Tests the harness with an ensemble of Apache's servers: the faults happen, the ensemble recovers
 //! from them, and the checks pass.
-#![expect(clippy::disallowed_methods, reason = "waits while faults last")]
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test")]
 
 use std::time::{Duration, Instant};
 

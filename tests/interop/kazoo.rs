@@ -1,7 +1,5 @@
 //! kazoo works with our server as with Apache's: `scripts/kazoo_tour.py` prints the same lines with
 //! both, even across a restart of the server.
-#![expect(clippy::disallowed_methods, reason = "runs a program")]
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::fs;
 use std::process::Command;

@@ -1,7 +1,6 @@
 //! A leader of each kind synchronizes a learner of the other kind, in each of the three ways: with
 //! the missing transactions (DIFF), by truncating the learner's log (TRUNC), and with a snapshot
 //! (SNAP). The logs of the servers show which way it was.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::net::SocketAddr;
 

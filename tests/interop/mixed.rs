@@ -1,12 +1,6 @@
 //! Ensembles of Apache's servers and ours. Each kind leads and follows the other, clients write
 //! through every member, and members crash and return. In the end, all members have the same tree,
 //! and both implementations can read it from every disk.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    clippy::disallowed_methods,
-    reason = "a test"
-)]
 
 use std::net::SocketAddr;
 use std::time::Instant;

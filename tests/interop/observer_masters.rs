@@ -1,5 +1,4 @@
 //! Observers of either kind learn from a follower of either kind, and none of them from the leader.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use zk_proto::{CreateMode, Request};
 use zk_testkit::raw::{get_data, sync};

@@ -1,5 +1,4 @@
 //! Settings of a server and its clients, with and without TLS and SASL.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::fs;
 use std::net::SocketAddr;

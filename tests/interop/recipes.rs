@@ -1,7 +1,6 @@
 //! Processes with our recipes, with Curator's and with kazoo's share locks, elections, barriers,
 //! queues, counters, groups and services. Each library in turn holds everything while a fault
 //! occurs. There are never two holders, nothing is lost, and nothing hangs.
-#![expect(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test")]
 
 use std::collections::BTreeSet;
 use std::process::Command;

@@ -1,5 +1,4 @@
 //! Membership changes through other clients, and in ensembles with Apache's servers.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::process::Command;
 

@@ -1,6 +1,5 @@
 //! Java's client, kazoo and `zk` get the same identities from our server as from Apache's, with
 //! TLS, DIGEST-MD5 and Kerberos. Java's client and `zk` read the same flags.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::fs;
 use std::net::SocketAddr;

@@ -1,5 +1,4 @@
 //! Ensembles that mix both servers work with TLS, DIGEST-MD5 and Kerberos between the members.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::fs;
 use std::process::Command;

@@ -1,5 +1,4 @@
 //! Queues, counters and groups that our recipes share with Curator and kazoo.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -1,12 +1,6 @@
 //! Replaces the servers of a running ensemble of Apache by ours, one at a time and on the same
 //! data, and back again. Meanwhile clients of kazoo lock, count, watch, create znodes and own
 //! ephemerals. No client may lose its session, and no acknowledged write may be lost.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    clippy::indexing_slicing,
-    reason = "a test"
-)]
 
 use std::time::Duration;
 

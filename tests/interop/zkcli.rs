@@ -2,7 +2,6 @@
 //! `zkCli.sh` prints the same for `scripts/zkcli.txt`, and the Java client returns the same for
 //! `scripts/interop_client.txt`. Zxids are compared, too. Times, addresses, sessions, and the order
 //! of lists without one are not.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::net::SocketAddr;
 use std::process::Command;

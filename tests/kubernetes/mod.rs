@@ -1,11 +1,5 @@
 //! The Helm chart in the cluster of `KUBECONFIG`. No action may lose an acknowledged write or end
 //! a session. Only a migration may stop writes for more than 5 s.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    clippy::disallowed_methods,
-    reason = "a test"
-)]
 
 mod bitnami;
 mod client;

@@ -1,5 +1,4 @@
 //! `commit_once` has a definite outcome, and its keys stay out of the application's way.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

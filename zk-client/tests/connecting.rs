@@ -1,6 +1,5 @@
 //! How the client finds servers. It resolves names for every attempt, tries servers and addresses
 //! in random order, and gives up silent ones in time.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;

@@ -1,6 +1,5 @@
 //! The client leaves a hung server soon, and stays at a server that is only slow. A fake server
 //! hangs while the test does not call it.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

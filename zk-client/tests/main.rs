@@ -1,4 +1,5 @@
 //! Tests of the public interface. They are one binary, so shared code is compiled only once.
+#![expect(clippy::unwrap_used, reason = "tests")]
 #![cfg_attr(
     not(feature = "_paused-clock"),
     allow(dead_code, unused_imports, reason = "the omitted tests use them")

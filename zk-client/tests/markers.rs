@@ -1,5 +1,4 @@
 //! Where markers are, and which clients can use them.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use zk_client::{Acl, Client, Credentials, ErrorKind, Handle, Id, OpCode, Outcome, Perms, Result};
 use zk_testkit::{FaultProxy, TestServer, client_builder};

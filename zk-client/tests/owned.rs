@@ -1,6 +1,5 @@
 //! Owned znodes: the client finds them after lost replies, and creates and releases them in
 //! transactions.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use zk_client::{Client, ErrorCode, ErrorKind, OpCode, Outcome, OwnedNode, TxnResult};
 use zk_proto::{MultiOp, MultiResult, Request, Response};

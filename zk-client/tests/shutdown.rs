@@ -1,5 +1,4 @@
 //! A client that ends without `close` still closes its session.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

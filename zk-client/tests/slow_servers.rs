@@ -1,5 +1,4 @@
 //! The waits outside the session's state machine suit distant servers with slow disks.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::io;
 use std::net::SocketAddr;

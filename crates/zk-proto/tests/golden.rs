@@ -1,6 +1,5 @@
 //! Decodes frames that were recorded between Apache's client and server, and encodes them to the
 //! same bytes. `tests/golden/README.md` describes the format of the recordings.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,5 @@
 //! Tests of the public interface. They are one binary, so shared code is compiled only once.
+#![expect(clippy::unwrap_used, reason = "tests")]
 
 mod golden;
 mod quorum_golden;

@@ -1,8 +1,6 @@
 //! The protocols of the quorum and election ports: `decode(encode(value)) == value`, also if the
 //! bytes arrive in pieces.
 
-#![expect(clippy::unwrap_used, reason = "a test")]
-
 use bytes::{Bytes, BytesMut};
 use proptest::collection::{btree_map, vec};
 use proptest::option;

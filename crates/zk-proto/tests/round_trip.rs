@@ -1,7 +1,5 @@
 //! Every record satisfies `decode(encode(value)) == value`, and no input makes a decoder panic.
 
-#![expect(clippy::unwrap_used, reason = "a test")]
-
 use bytes::{Bytes, BytesMut};
 use proptest::collection::vec;
 use proptest::option;

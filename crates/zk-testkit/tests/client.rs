@@ -1,9 +1,4 @@
 //! Tests of the client while servers fail.
-#![expect(
-    clippy::unwrap_used,
-    clippy::disallowed_methods,
-    reason = "a test measures time"
-)]
 
 use std::io;
 use std::net::SocketAddr;

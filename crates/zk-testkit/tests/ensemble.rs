@@ -1,5 +1,4 @@
 //! Each fault of an ensemble in the test process has its effect, and the ensemble recovers from it.
-#![expect(clippy::disallowed_methods, reason = "measures a delay")]
 
 use std::time::{Duration, Instant};
 

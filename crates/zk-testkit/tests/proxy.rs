@@ -1,6 +1,5 @@
 //! Tests that each fault occurs only at the chosen operation. The server in these tests answers
 //! every request with success, so only the proxy can cause an error.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test")]
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,5 +1,4 @@
 //! Tests of the test server: restarts, expired sessions, and the list of remaining znodes.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 

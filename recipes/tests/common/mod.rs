@@ -1,5 +1,4 @@
 //! A server, clients behind proxies, and a time limit for all waits.
-#![expect(clippy::unwrap_used, reason = "a helper of tests")]
 
 pub(crate) mod clock;
 

@@ -1,7 +1,6 @@
 //! A fake server. Each test determines its replies and which of them are lost.
 //!
 //! Its connections are pipes in memory, so that the tests can run in virtual time.
-#![expect(clippy::unwrap_used, reason = "a helper of tests")]
 #![allow(dead_code, reason = "not every test file uses all of it")]
 
 use std::io;

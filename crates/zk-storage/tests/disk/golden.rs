@@ -1,5 +1,4 @@
 //! Storage reads data directories that Apache ZooKeeper 3.8.0 wrote.
-#![expect(clippy::disallowed_methods, reason = "the recordings are files")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,9 @@
 //! Tests on a simulated disk that crashes, fails and corrupts files.
 #![expect(
-    clippy::unwrap_used,
+    clippy::disallowed_methods,
     clippy::indexing_slicing,
-    reason = "helpers of tests fail as tests do"
+    clippy::unwrap_used,
+    reason = "tests"
 )]
 
 /// Makes two tests of a function that checks one in `stride` of its cases: a sample with this
