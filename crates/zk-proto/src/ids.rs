@@ -17,6 +17,7 @@ impl Zxid {
     pub const ZERO: Self = Self(0);
 
     /// The zxid with counter 0 in `epoch`. No transaction has this id.
+    #[doc(hidden)]
     #[must_use]
     pub const fn of_epoch(epoch: u32) -> Self {
         Self((epoch as i64) << 32)
@@ -43,6 +44,7 @@ impl Zxid {
     /// The id of the next transaction. After the last id of an epoch, the counter overflows into
     /// the epoch. This is normal for a standalone server. A leader must give up its role before
     /// this happens.
+    #[doc(hidden)]
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.wrapping_add(1))
@@ -62,6 +64,7 @@ pub struct SessionId(pub i64);
 
 impl SessionId {
     /// The last six hexadecimal digits. They find the session in a log, but cannot resume it.
+    #[doc(hidden)]
     #[must_use]
     pub const fn suffix(self) -> Self {
         Self(self.0 & 0xff_ffff)

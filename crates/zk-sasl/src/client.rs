@@ -67,6 +67,7 @@ impl ClientLogin {
     ///
     /// # Errors
     /// The text says what is missing.
+    #[doc(hidden)]
     pub fn check(&self) -> Result<(), SaslError> {
         match self {
             Self::DigestMd5 { .. } => Ok(()),
@@ -79,6 +80,7 @@ impl ClientLogin {
     ///
     /// # Errors
     /// If there is no ticket for the server.
+    #[doc(hidden)]
     pub fn begin(
         &self,
         service: SaslService,
