@@ -50,13 +50,14 @@ impl AgentTable {
                 .await
                 .context("the events have ended")??;
             let (id, status, report) = match event {
-                FleetEvent::Online { id, state } | FleetEvent::Updated { id, state } => {
+                FleetEvent::Online { id, state, .. } | FleetEvent::Updated { id, state, .. } => {
                     (id, AgentStatus::Online, state)
                 }
                 FleetEvent::Offline {
                     id,
                     state,
                     has_left: true,
+                    ..
                 } => (id, AgentStatus::Stopped, state),
                 FleetEvent::Offline { id, state, .. } => (id, AgentStatus::Crashed, state),
                 _ => continue,

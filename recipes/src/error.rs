@@ -15,6 +15,7 @@ pub enum Error {
     Client(zk_client::Error),
     /// The cache needs more memory than [`CacheOptions`](crate::cache::CacheOptions) allows.
     #[error("the cache of {path} needs more than {bytes_max} bytes; see CacheOptions::bytes_max")]
+    #[non_exhaustive]
     CacheTooLarge {
         /// The path of the cached znodes.
         path: String,
@@ -23,6 +24,7 @@ pub enum Error {
     },
     /// Another client has replaced the znode with its own znode.
     #[error("another client has replaced {path}")]
+    #[non_exhaustive]
     Replaced {
         /// The znode.
         path: String,

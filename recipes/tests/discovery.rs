@@ -475,7 +475,7 @@ async fn a_failed_instance_returns_after_its_cooldown() {
         let provider = registry.provider_with_options(
             "web",
             RoundRobin::default(),
-            options.cooldown(cooldown),
+            options.clone().cooldown(cooldown),
         );
         or_timeout(provider.ready()).await.unwrap();
         provider.clone().choose().unwrap().failed();

@@ -86,7 +86,7 @@ async fn a_node_with_the_wait_option_waits_until_the_other_node_is_gone() {
     let options = PersistentNodeOptions::default().wait(true);
     let first = PersistentNode::new(&a, "/a", "first");
     or_timeout(first.ready()).await.unwrap();
-    let second = PersistentNode::with_options(&b, "/a", "second", options);
+    let second = PersistentNode::with_options(&b, "/a", "second", options.clone());
     let third = PersistentNode::with_options(&b, "/a", "third", options);
     b.sync("/").await.unwrap();
     drop(third);
@@ -154,12 +154,13 @@ async fn a_ttl_node_is_renewed_while_it_has_an_owner() {
 
 async fn next_event(events: &mut FleetEvents) -> String {
     match or_timeout(events.next()).await.unwrap().unwrap() {
-        FleetEvent::Online { id, state } => format!("+{id} {state:?}"),
-        FleetEvent::Updated { id, state } => format!("~{id} {state:?}"),
+        FleetEvent::Online { id, state, .. } => format!("+{id} {state:?}"),
+        FleetEvent::Updated { id, state, .. } => format!("~{id} {state:?}"),
         FleetEvent::Offline {
             id,
             state,
             has_left: true,
+            ..
         } => format!("left {id} {state:?}"),
         FleetEvent::Offline { id, state, .. } => format!("failed {id} {state:?}"),
         other => panic!("{other:?}"),

@@ -796,8 +796,8 @@ async fn an_error_names_the_invalid_argument(zk: Client) {
     let options = QueueOptions::default;
     for (name, path, options) in [
         ("path", "q", options()),
-        ("claims", "/q", options().claims("/q".to_owned())),
-        ("dead", "/q", options().dead("dead".to_owned())),
+        ("claims", "/q", options().claims("/q")),
+        ("dead", "/q", options().dead("dead")),
         ("deliveries_max", "/q", options().deliveries_max(0)),
         ("work_max", "/q", options().work_max(Duration::ZERO)),
         ("items_max", "/q", options().items_max(0)),

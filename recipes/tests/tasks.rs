@@ -514,7 +514,7 @@ async fn a_time_lease_outlasts_the_session_of_its_holder() {
 #[zk_testkit::test(check_leaks)]
 async fn the_count_limits_the_holders_of_a_time_lease(zk: Client) {
     let options = TimeLeaseOptions::default().count(2);
-    let lease = |id: &str| TimeLease::with_options(&zk, "/l", id, options);
+    let lease = |id: &str| TimeLease::with_options(&zk, "/l", id, options.clone());
     let first = lease("host-1").try_acquire(HOUR).await.unwrap().unwrap();
     let second = lease("host-2").try_acquire(HOUR).await.unwrap().unwrap();
     assert!(lease("host-3").try_acquire(HOUR).await.unwrap().is_none());

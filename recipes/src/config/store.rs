@@ -139,7 +139,11 @@ impl<T, C> ConfigStore<T, C> {
     }
 
     /// Like [`publish`](Self::publish), but only if the configuration still has this revision. So
-    /// two editors cannot overwrite each other's values or rollouts.
+    /// an editor replaces no value and ends no rollout that another one has written since the read.
+    ///
+    /// A rollout that begins during this call can count as the later write, and then stays. The
+    /// servers compare versions, so they can miss that the path is deleted and created again during
+    /// this call.
     ///
     /// ```
     /// # use zk_recipes::*;
@@ -182,7 +186,7 @@ impl<T, C> ConfigStore<T, C> {
     /// Like [`get`](Self::get), and also returns the revision for [`publish_if`](Self::publish_if).
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// As [`get`](Self::get). To repair an invalid value, use the codec [`Raw`](zk_client::Raw).
     pub async fn get_with_revision(&self) -> Result<(Option<T>, RevisionId)>
     where
         C: Decoder<T>,

@@ -42,7 +42,7 @@ options! {
         /// Sets a local file for the last valid value. If a program starts while no server is
         /// reachable, it uses this value until it reaches one. An existing file keeps its mode, and
         /// a new file gets the mode 600. Default: none.
-        file(PathBuf): Option<PathBuf> = None;
+        file(impl Into<PathBuf>) in Some: Option<PathBuf> = None;
         /// Sets how long a new [`Config`] without a connection waits before it uses the file.
         /// Default: 3 seconds.
         server_wait(Duration): Duration = Duration::from_secs(3), as "humantime_serde";
@@ -54,7 +54,8 @@ options! {
 
 impl<C> ConfigOptions<C> {
     /// Adds a check for each decoded value. If the check rejects a value, it returns the reason.
-    /// Call this after [`codec`](ConfigOptions::codec).
+    /// Call this after [`codec`](ConfigOptions::codec). A closure must name the type of its
+    /// argument, as in `|limit: &u32|`.
     pub fn check<T>(
         self,
         check: impl Fn(&T) -> Result<(), String>,

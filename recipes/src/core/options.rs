@@ -2,7 +2,10 @@
 
 /// Declares a type with a default and a setter for each option. In
 /// `count(u32): Option<u32> = None`, the setter takes a `u32`. `as "humantime_serde"` names the
-/// serde module that reads and writes the option in a configuration file.
+/// serde module that reads and writes the option in a configuration file. A setter that takes
+/// `impl Into<T>` for an `Option<T>` needs `in Some`.
+///
+/// Options are not `Copy`, so that a later option can be a text.
 ///
 /// The options of a typed recipe also have a codec: `Name<C = Json>` (ADR 36).
 macro_rules! options {
@@ -10,7 +13,8 @@ macro_rules! options {
         $(#[$doc:meta])* $name:ident $(<$codec:ident = $default_codec:ident>)? {
             $(
                 $(#[$option_doc:meta])*
-                $option:ident($taken:ty): $type:ty = $default:expr $(, as $serde:literal)?;
+                $option:ident($taken:ty) $(in $wrapper:ident)?:
+                    $type:ty = $default:expr $(, as $serde:literal)?;
             )*
         }
     ) => {
@@ -33,7 +37,7 @@ macro_rules! options {
             $(
                 $(#[$option_doc])*
                 pub fn $option(mut self, $option: $taken) -> Self {
-                    self.$option = $option.into();
+                    self.$option = $($wrapper)?($option.into());
                     self
                 }
             )*

@@ -36,7 +36,6 @@ pub(crate) enum CacheScope {
 options! {
     /// Options of [`NodeCache`](crate::NodeCache), [`ChildrenCache`](crate::ChildrenCache) and
     /// [`TreeCache`](crate::TreeCache).
-    #[derive(Copy)]
     CacheOptions {
         /// Sets the limit for the memory of the cache, in bytes. A cache that needs more fails with
         /// [`Error::CacheTooLarge`](crate::Error::CacheTooLarge), and tries again after a second
@@ -146,6 +145,10 @@ named_stream! {
 pub(crate) type ZnodeCache = LocalCopy<Snapshot>;
 
 impl ZnodeCache {
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "each recipe takes its options by value"
+    )]
     pub(crate) fn start(
         zk: &Handle,
         root: String,

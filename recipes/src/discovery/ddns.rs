@@ -36,7 +36,6 @@ const LABEL_BYTES_MAX: usize = 63;
 
 options! {
     /// Options of a [`Ddns`].
-    #[derive(Copy)]
     DdnsOptions {
         /// Sets the maximum number of records in an answer. With 1, each answer contains one host,
         /// chosen by weight. So the weights also apply to clients that do not keep the order of the

@@ -32,7 +32,6 @@ use crate::layout::ServiceInstance;
 
 options! {
     /// Options of a [`Provider`].
-    #[derive(Copy)]
     ProviderOptions {
         /// Sets the number of failures after which an instance is not used for a while. Default: 2.
         failures_max(u32): u32 = 2;
@@ -83,6 +82,7 @@ impl<P: DeserializeOwned> Provider<P> {
     where
         P: Send + Sync + 'static,
     {
+        let path = check_share("failed_share_max", options.failed_share_max).and(path);
         let table = Arc::new(Mutex::new(InstanceTable {
             options,
             instances: BTreeMap::new(),
@@ -91,7 +91,7 @@ impl<P: DeserializeOwned> Provider<P> {
             excluded: BTreeSet::new(),
             review_at: None,
         }));
-        let cache = match check_share("failed_share_max", options.failed_share_max).and(path) {
+        let cache = match path {
             Ok(path) => Ok(ZnodeCache::with_index(
                 zk,
                 path,

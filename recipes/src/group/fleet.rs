@@ -40,7 +40,6 @@ const EXIT_LOG_BYTES_MAX: usize = 16 << 10;
 
 options! {
     /// Options of a [`Fleet`].
-    #[derive(Copy)]
     FleetOptions {
         /// Sets how long an agent may be missing before it counts as offline. An agent whose
         /// session has expired often returns at once. Default: `0s`.
@@ -258,6 +257,7 @@ impl Agent {
 #[non_exhaustive]
 pub enum FleetEvent {
     /// The agent has started or was already online.
+    #[non_exhaustive]
     Online {
         /// The id of the agent.
         id: String,
@@ -266,6 +266,7 @@ pub enum FleetEvent {
     },
     /// The agent has reported a new state, or it has returned within the [grace
     /// period](FleetOptions::grace).
+    #[non_exhaustive]
     Updated {
         /// The id of the agent.
         id: String,
@@ -273,6 +274,7 @@ pub enum FleetEvent {
         state: Bytes,
     },
     /// The agent is offline.
+    #[non_exhaustive]
     Offline {
         /// The id of the agent.
         id: String,

@@ -13,7 +13,6 @@ use crate::layout::child_path;
 
 options! {
     /// Options of a [`PersistentNode`].
-    #[derive(Copy)]
     PersistentNodeOptions {
         /// Sets whether to wait while another client has a znode at the same path. Otherwise the
         /// znode is replaced. Default: `false`.
@@ -51,6 +50,10 @@ impl PersistentNode {
     }
 
     /// Like [`new`](Self::new), with options.
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "each recipe takes its options by value"
+    )]
     pub fn with_options(
         zk: &Handle,
         path: impl Into<String>,

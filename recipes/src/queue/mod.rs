@@ -53,10 +53,10 @@ options! {
         format(QueueFormat): QueueFormat = QueueFormat::default();
         /// Sets the path of the claims. This is the `lockPath` of Curator's `QueueBuilder`.
         /// Default: `<path>-claims`, or `<path>/taken` in the format of kazoo's `LockingQueue`.
-        claims(String): Option<String> = None;
+        claims(impl Into<String>) in Some: Option<String> = None;
         /// Sets the path of dead items. These are items that were delivered too often or cannot be
         /// decoded. Default: `<path>-dead`, or `<path>/.zk-dead` if the ACLs forbid that.
-        dead(String): Option<String> = None;
+        dead(impl Into<String>) in Some: Option<String> = None;
         /// Sets how many times an item is delivered before it moves to the dead items. Counting
         /// costs one more write for each delivery. Default: no limit.
         deliveries_max(u32): Option<u32> = None;

@@ -55,7 +55,6 @@ const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
 
 options! {
     /// Options of a [`TimeLease`]. All clients must use the same options.
-    #[derive(Copy)]
     TimeLeaseOptions {
         /// Sets how many clients can have a lease at the same time, at most 1,000. With this
         /// option, the znodes are compatible with kazoo's `MultiNonBlockingLease`. Default: one

@@ -63,7 +63,6 @@ const FAILURES_BEFORE_INTERRUPTION: u32 = 15;
 
 options! {
     /// Options of a [`TwoPhaseCommit`].
-    #[derive(Copy)]
     CommitOptions {
         /// Sets how long the proposer and each site wait for the votes. If a vote is still missing
         /// then, the change is aborted. `Duration::MAX` means no limit. Default: `30s`.
@@ -140,11 +139,12 @@ impl TwoPhaseCommit {
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(zk: &Handle, path: impl Into<String>, options: CommitOptions) -> Self {
+        let timeout = options.timeout.min(DURATION_MAX);
         let path = path.into();
         Self {
             zk: zk.retrying().for_recipe(&path, AclRule::Records),
             path,
-            options: options.timeout(options.timeout.min(DURATION_MAX)),
+            options: options.timeout(timeout),
         }
     }
 

@@ -18,7 +18,6 @@ use crate::error::Result;
 
 options! {
     /// Options of an [`IdAllocator`].
-    #[derive(Copy)]
     IdOptions {
         /// Sets how many ids a client reserves at a time. When the client stops, its unused ids are
         /// lost. Default: 100.
@@ -42,7 +41,7 @@ options! {
 #[derive(Debug, Clone)]
 pub struct IdAllocator {
     counter: AtomicLong,
-    block_size: u32,
+    options: IdOptions,
     /// The rest of the block. Callers wait for this lock while one of them reserves the next block.
     reserved_ids: Arc<Mutex<Range<i64>>>,
 }
@@ -59,7 +58,7 @@ impl IdAllocator {
     pub fn with_options(zk: &Handle, path: impl Into<String>, options: IdOptions) -> Self {
         Self {
             counter: AtomicLong::new(zk, path),
-            block_size: options.block,
+            options,
             reserved_ids: Arc::default(),
         }
     }
@@ -72,7 +71,7 @@ impl IdAllocator {
     /// # Cancel safety
     /// If you drop the future, ids may be lost, but no id is allocated twice.
     pub async fn next(&self) -> Result<i64> {
-        if self.block_size == 0 {
+        if self.options.block == 0 {
             return Err(invalid_argument("block", 0, "at least one id"));
         }
         let mut reserved_ids = self.reserved_ids.lock().await;
@@ -80,7 +79,7 @@ impl IdAllocator {
             if let Some(id) = reserved_ids.next() {
                 return Ok(id);
             }
-            *reserved_ids = self.counter.reserve(self.block_size).await?;
+            *reserved_ids = self.counter.reserve(self.options.block).await?;
         }
     }
 }

@@ -300,8 +300,8 @@ impl ClientBuilder {
     /// [`ClientConfig::connect_timeout`] is. Requests and recipes wait for the first session as
     /// they wait after an expired one. The client also keeps trying if servers refuse its login.
     ///
-    /// This needs no runtime, and neither do the constructors of the recipes. With TLS, it blocks
-    /// while it reads the certificates.
+    /// This needs no runtime, and neither do the constructors of the recipes. It blocks while it
+    /// reads certificates or a keytab.
     ///
     /// ```
     /// # use zk_client::*;

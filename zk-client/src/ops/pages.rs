@@ -72,6 +72,7 @@ pub struct ChildPage {
 
 /// A child in a [`ChildPage`].
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Child {
     /// The name, without the path of the parent.
     pub name: String,
