@@ -61,6 +61,9 @@ pub mod election;
 mod error;
 mod fencing_token;
 pub mod group;
+// `tests/guide` runs the examples, so they are no doctests.
+#[cfg(all(doc, not(doctest)))]
+pub mod guide;
 mod layout;
 pub mod lock;
 pub mod queue;

@@ -28,12 +28,18 @@ pub(crate) fn check_api(record: bool) -> Result<()> {
             .omit_auto_trait_impls(true)
             .build()
             .context("cannot read rustdoc's JSON: use the rust-version of the workspace")?;
+        // Only rustdoc sees the modules of the guide.
+        let api: String = api
+            .items()
+            .map(|item| format!("{item}\n"))
+            .filter(|line| !line.starts_with("pub mod zk_recipes::guide"))
+            .collect();
 
         if record {
-            fs::write(workspace_root().join(record_path), api.to_string())?;
+            fs::write(workspace_root().join(record_path), api)?;
         } else {
             let listing = json_path.with_extension("txt");
-            fs::write(&listing, api.to_string())?;
+            fs::write(&listing, api)?;
             run_command(Command::new("diff").args(["-u", record_path]).arg(listing))
                 .context("the public API has changed: `cargo xtask api --record` accepts it")?;
         }

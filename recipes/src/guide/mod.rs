@@ -1,0 +1,49 @@
+// `pages` is a symbolic link to `docs/applications`. Markdown uses the first definition of a link,
+// so `links.txt` replaces the file names that the pages define (ADR 37).
+#![doc = include_str!("links.txt")]
+#![doc = include_str!("pages/README.md")]
+//!
+//! ## In the repository
+//!
+//! The guide also refers to these files of the project's repository:
+//!
+//! | Subject | Path |
+//! |---|---|
+//! | starting servers, and the command `zk` | `README.md` |
+//! | the example `web_service` | `examples/web_service` |
+//! | an example of a test with containers | `examples/container_test` |
+//! | published ports of containers | `docs/operators/containers.md` |
+//! | TLS and SASL for operators | `docs/operators/tls-and-sasl.md` |
+//! | `zk restore` | `docs/operators/backup-and-restore.md` |
+//! | benchmarks | `docs/benchmarks.md` |
+//! | ADR 16: disconnect timeouts | `docs/adr/0016-disconnect-timeouts.md` |
+//! | ADR 30: the thread of a session | `docs/adr/0030-independent-sessions.md` |
+//! | kazoo's recipes with Curator's names | `tests/scripts/kazoo_agent.py` |
+
+macro_rules! page {
+    ($module:ident, $file:literal) => {
+        #[doc = include_str!("links.txt")]
+        #[doc = include_str!(concat!("pages/", $file))]
+        pub mod $module {}
+    };
+}
+
+page!(acls, "acls.md");
+page!(barriers, "barriers.md");
+page!(caches, "caches.md");
+page!(coming_from_curator, "coming-from-curator.md");
+page!(configuration, "configuration.md");
+page!(discovery, "discovery.md");
+page!(elections, "elections.md");
+page!(extensions, "extensions.md");
+page!(first_program, "first-program.md");
+page!(groups, "groups.md");
+page!(guards, "guards.md");
+page!(locks, "locks.md");
+page!(queues, "queues.md");
+page!(services, "services.md");
+page!(tasks, "tasks.md");
+page!(testing, "testing.md");
+page!(tls_and_sasl, "tls-and-sasl.md");
+page!(values, "values.md");
+page!(what_happens_when, "what-happens-when.md");
