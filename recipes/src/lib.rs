@@ -1,4 +1,23 @@
-//! Coordination recipes, based on [`zk_client`].
+//! Locks, elections, configuration and other recipes for ZooKeeper, based on [`zk_client`].
+//!
+//! ```rust,no_run
+//! use zk_client::Client;
+//! use zk_recipes::Mutex;
+//!
+//! #[tokio::main]
+//! async fn main() -> zk_recipes::Result<()> {
+//!     let zk = Client::connect("127.0.0.1:2181").await?;
+//!     let guard = Mutex::new(&zk, "/locks/report").lock().await?;
+//!     // The work stops if the lock is lost.
+//!     guard.run(async { println!("alone, with token {}", guard.token()) }).await?;
+//!     guard.release().await
+//! }
+//! ```
+//!
+//! **[The guide](guide)** begins with [a first program](guide::first_program), and helps you to
+//! [choose a recipe](guide#which-recipe-do-i-need).
+//!
+//! # Overview
 //!
 //! | Family | Recipes |
 //! |---|---|

@@ -76,3 +76,17 @@ impl Effect {
         }
     }
 }
+
+/// Rustdoc only compiles these examples. The tests of the READMEs run them.
+#[test]
+fn the_rustdoc_of_a_crate_begins_with_the_example_of_its_readme() {
+    for directory in ["zk-client", "recipes", "crates/zk-testkit"] {
+        let [rustdoc, readme] = ["src/lib.rs", "README.md"].map(|file| {
+            let text = std::fs::read_to_string(format!("../../{directory}/{file}")).unwrap();
+            let block = text.split("```").nth(1).unwrap();
+            let (_language, code) = block.split_once('\n').unwrap();
+            code.replace("//! ", "").replace("//!", "")
+        });
+        assert_eq!(rustdoc, readme, "{directory}");
+    }
+}

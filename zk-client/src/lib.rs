@@ -1,5 +1,27 @@
 //! An async client for `zk-server`, and for Apache ZooKeeper 3.6 or newer.
 //!
+//! ```rust,no_run
+//! use zk_client::Client;
+//!
+//! #[tokio::main]
+//! async fn main() -> zk_client::Result<()> {
+//!     let zk = Client::connect("127.0.0.1:2181").await?;
+//!     zk.create("/greeting", "hello").ephemeral().await?;
+//!
+//!     let (greeting, changed) = zk.get("/greeting").watched().await?;
+//!     zk.set("/greeting", "bye").version(greeting.stat.version).await?;
+//!     println!("{:?}", changed.await?);
+//!     Ok(())
+//! }
+//! ```
+//!
+//! **[The guide]** explains sessions, failures, TLS and tests. It is part of the crate
+//! `zk-recipes`, which adds locks, elections, queues and more.
+//!
+//! [The guide]: https://docs.rs/zk-recipes/latest/zk_recipes/guide/index.html
+//!
+//! # Overview
+//!
 //! - A [`Client`] opens a new session when its session expires. A [`SessionRef`] belongs to one
 //!   session, and reports when and why that session ended.
 //! - An [`Error`] contains the operation, the path, the reason, and whether the servers may have
@@ -54,26 +76,6 @@
 //!
 //! The client reports problems such as an expired session through the crate `tracing`. To see them,
 //! install a subscriber, for example with `tracing_subscriber::fmt().init()`.
-//!
-//! # Example
-//!
-//! ```
-//! # use zk_client::*;
-//! # zk_testkit::run_example(async |zk, server| {
-//! # let servers = server.connect_string();
-//! let zk = Client::connect(servers).await?; // such as "zk1:2181,zk2:2181,zk3:2181/app"
-//!
-//! // Both requests share one round trip.
-//! let parent = zk.create("/config", "").submit();
-//! let child = zk.create("/config/limit", "100").submit();
-//! parent.await?;
-//! child.await?;
-//!
-//! let (limit, changed) = zk.get("/config/limit").watched().await?;
-//! zk.set("/config/limit", "200").version(limit.stat.version).await?;
-//! println!("{:?}", changed.await?);
-//! # Ok(()) });
-//! ```
 
 // From the caller to the socket:
 //

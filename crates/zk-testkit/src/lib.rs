@@ -1,5 +1,20 @@
 //! Tools for tests of ZooKeeper applications: a server in the test process, and faults on demand.
 //!
+//! ```rust,no_run
+//! #[zk_testkit::test]
+//! async fn a_znode_keeps_its_data(zk: zk_client::Client) -> zk_client::Result<()> {
+//!     zk.create("/a", "hello").await?;
+//!     assert_eq!(zk.get("/a").await?.data, "hello");
+//!     Ok(())
+//! }
+//! ```
+//!
+//! **[The guide]** shows how to test an application with expired sessions and lost replies.
+//!
+//! [The guide]: https://docs.rs/zk-recipes/latest/zk_recipes/guide/testing/index.html
+//!
+//! # Overview
+//!
 //! - [`#[zk_testkit::test]`](macro@test) gives a test its own server and client.
 //! - [`TestServer`] is a standalone server in the test process, with data in a temporary directory.
 //!   It can expire sessions, and it can list the znodes, watches and sessions that a test leaves
