@@ -55,7 +55,8 @@ check_sbom() {
 }
 
 check_crates() {
-    install_debian_packages iproute2
+    install_debian_packages iproute2 jq
+    install_conda_packages lychee=0.23
     .ci/check-packages
 }
 
