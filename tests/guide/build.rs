@@ -68,6 +68,9 @@ fn generate_modules(page: &str, text: &str) -> String {
             .take_while(|(line, _)| line.trim() != "```")
             .flat_map(|(line, _)| [line, "\n"])
             .collect();
+        if page == "README.md" && code.contains("zk_testkit::container") {
+            continue; // It needs Docker, so `tests/application/check` runs it.
+        }
         let body = match attributes {
             ",no_run" => code,
             _ => add_test(page, &code),
