@@ -33,7 +33,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use crate::loop_disk::{JournaledFileSystem, LoopDisk};
 use crate::results::BenchmarkResults;
 
-/// Measures servers and recipes, and writes docs/benchmarks.md and the table of README.md.
+/// Measures servers and recipes, and writes docs/benchmarks.md and the tables of README.md.
 /// This takes up to 30 minutes on an idle machine.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask bench")]
@@ -67,8 +67,8 @@ enum BenchCommand {
     /// Measure large trees, a large directory and many waiters. The report goes to
     /// target/benchmarks, unless --record is given
     Scale(scale::ScaleOptions),
-    /// Measure only a service's load, in about two minutes, and replace its section of
-    /// docs/benchmarks.md
+    /// Measure only a service's load, in about two minutes, and replace its sections of
+    /// docs/benchmarks.md and README.md
     Service,
     /// Fail if three servers hold an election under stress
     Stability(stability::StabilityOptions),

@@ -1,4 +1,4 @@
-//! Writes `docs/benchmarks.md`, its chart, and the table of `README.md`.
+//! Writes `docs/benchmarks.md`, its chart, and the tables of `README.md`.
 //!
 //! | Placeholder in a template | Replacement |
 //! |---|---|
@@ -16,6 +16,7 @@ use procfs::{CpuInfo, Current, Meminfo};
 
 use crate::deployment::{JAVA_OPTIONS_FOR_MEMORY, JAVA_OPTIONS_FOR_SPEED};
 use crate::loop_disk::describe_file_system;
+use crate::recipes::service;
 use crate::results::{BenchmarkResults, format_number, to_mib};
 use crate::{BenchOptions, chart, etcd, read_output, repository_root, scale, scratch_directory};
 
@@ -107,8 +108,11 @@ pub(crate) fn write_files(options: &BenchOptions, results: &BenchmarkResults) ->
     fs::write(page.with_extension("svg"), chart::render_svg(results))?;
     println!("wrote {}", page.display());
     let table = fill_template(README_TEMPLATE, results);
-    let readme = replace_section(&repository_root().join("README.md"), "benchmarks", &table)?;
-    Ok(fs::write(root.join("README.md"), readme)?)
+    let readme = root.join("README.md");
+    let text = replace_section(&repository_root().join("README.md"), "benchmarks", &table)?;
+    fs::write(&readme, text)?;
+    let text = service::replace_readme_table(&readme, results)?;
+    Ok(fs::write(&readme, text)?)
 }
 
 /// The directory that receives `docs`. A partial or quick run leaves the repository's files alone.

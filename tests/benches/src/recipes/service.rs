@@ -1,8 +1,8 @@
 //! Measures the load of a service: one session and many tasks. `service.md.in` is its section of
-//! the report.
+//! the report, and `readme.md.in` its table in the README.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -17,20 +17,30 @@ use crate::results::BenchmarkResults;
 use crate::{BenchOptions, read_output, report, repository_root};
 
 const TEMPLATE: &str = include_str!("service.md.in");
+const README_TEMPLATE: &str = include_str!("readme.md.in");
 const ALL_LOADS: &str = "read write own-lock new-lock hot-lock semaphore counter put";
 const ZOOKEEPER_CLIENT: &str = "zookeeper-client";
 const PATH: &str = "/service";
 
-/// Replaces only this section of the report.
+/// Replaces only this section of the report, and its table in the README.
 pub(crate) fn measure_and_report(options: &BenchOptions) -> Result<()> {
     let mut results = BenchmarkResults::new(options.only.clone());
     let section = measure_section(options, &mut results)?;
     let page = repository_root().join(report::PAGE);
     let text = report::replace_section(&page, "service", &section)?;
-    let page = report::create_output_root(options)?.join(report::PAGE);
+    let root = report::create_output_root(options)?;
+    let page = root.join(report::PAGE);
     fs::write(&page, text)?;
     println!("wrote {}", page.display());
+    let readme = replace_readme_table(&repository_root().join("README.md"), &results)?;
+    fs::write(root.join("README.md"), readme)?;
     results.ensure_no_failures()
+}
+
+/// The text of `readme`, with these results in its table of libraries.
+pub(crate) fn replace_readme_table(readme: &Path, results: &BenchmarkResults) -> Result<String> {
+    let table = report::fill_template(README_TEMPLATE, results);
+    report::replace_section(readme, "service", &table)
 }
 
 /// Measures all loads, and returns their section of the report.
