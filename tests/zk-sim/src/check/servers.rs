@@ -60,10 +60,32 @@ struct SessionTouch {
     is_late: bool,
     /// The value of [`ObservedServer::long_txn_time`] at this time.
     long_txn_time: Duration,
+    /// The connection, if this sign of life is a handshake without an answer.
+    handshake: Option<ConnId>,
+    /// Whether the leader has refused that handshake. It can stop serving while a handshake waits.
+    is_refused: bool,
+    /// When the session could have ended without this sign of life.
+    previous_expiry: Duration,
+}
+
+impl SessionTouch {
+    fn earliest_expiry(&self) -> Duration {
+        let expiry = self.at + self.timeout;
+        if self.is_refused {
+            return expiry.min(self.previous_expiry);
+        }
+        expiry
+    }
 }
 
 impl ObservedServer {
-    fn touch_session(&mut self, session: SessionId, at: Duration, timeout: Duration) {
+    fn touch_session(
+        &mut self,
+        session: SessionId,
+        at: Duration,
+        timeout: Duration,
+    ) -> &mut SessionTouch {
+        let first_expiry = self.leads_since.unwrap_or_default() + timeout;
         let before = self.session_touches.get(&session);
         let is_late = before.is_some_and(|before| at.saturating_sub(before.at) >= before.timeout);
         let touch = SessionTouch {
@@ -71,8 +93,22 @@ impl ObservedServer {
             timeout,
             is_late,
             long_txn_time: self.long_txn_time,
+            handshake: None,
+            is_refused: false,
+            previous_expiry: before.map_or(first_expiry, SessionTouch::earliest_expiry),
         };
-        self.session_touches.insert(session, touch);
+        self.session_touches
+            .entry(session)
+            .insert_entry(touch)
+            .into_mut()
+    }
+
+    fn finish_handshake(&mut self, conn: ConnId, is_refused: bool) {
+        let mut touches = self.session_touches.values_mut();
+        if let Some(touch) = touches.find(|touch| touch.handshake == Some(conn)) {
+            touch.handshake = None;
+            touch.is_refused = is_refused;
+        }
     }
 }
 
@@ -308,7 +344,9 @@ impl InvariantChecker {
         let was_over = waited.is_zero() && touch.is_some_and(|touch| touch.is_late);
         let busy =
             observed.long_txn_time - touch.map_or(Duration::ZERO, |touch| touch.long_txn_time);
-        let is_early = waited < timeout && !was_over;
+        let was_not_extended = touch
+            .is_some_and(|touch| touch.is_refused && touch.earliest_expiry() <= local.monotonic);
+        let is_early = waited < timeout && !was_over && !was_not_extended;
         if is_early
             && observed.disconnected_sessions.contains(&head.session)
             && let Some(&until) = self.assumed_alive_until.get(&head.session)
@@ -385,13 +423,14 @@ impl InvariantChecker {
         match input {
             // A client that has seen newer transactions than this leader is served by a newer
             // leader.
-            Input::Connect { request, .. }
+            Input::Connect { conn, request, .. }
                 if core.is_serving()
                     && request.last_zxid_seen <= core.reported_zxid()
                     && !core.is_session_closing(request.session_id) =>
             {
                 let timeout = duration_from_ms(request.timeout_ms);
-                observed.touch_session(request.session_id, local.monotonic, timeout);
+                let touch = observed.touch_session(request.session_id, local.monotonic, timeout);
+                touch.handshake = Some(*conn);
                 observed.disconnected_sessions.remove(&request.session_id);
             }
             Input::Disconnected {
@@ -510,9 +549,12 @@ impl InvariantChecker {
             match effect {
                 Effect::Accept { conn, response } => {
                     connections.insert(*conn, duration_from_ms(response.timeout_ms));
+                    self.observed_server(no).finish_handshake(*conn, false);
                 }
                 Effect::Close { conn, reason } => {
                     let timeout = connections.remove(conn);
+                    let is_refused = matches!(reason, CloseReason::NotServing);
+                    self.observed_server(no).finish_handshake(*conn, is_refused);
                     if matches!(reason, CloseReason::NotServing | CloseReason::Shed) {
                         self.stall_costs
                             .closed
