@@ -202,7 +202,9 @@ fn restore_into_empty_volumes(namespace: &TestNamespace, values: &str) {
     ));
     namespace.kubectl("rollout status deployment/zookeeper-backups --timeout 5m");
     namespace.kubectl("wait pod/zookeeper-0 --for jsonpath={.status.phase}=Running --timeout 5m");
-    let copy = "kubectl -n $0 exec deployment/zookeeper-backups -- sh -c 'cat *.zk' \
+    // The schedule may have added an older backup.
+    let copy = "kubectl -n $0 exec deployment/zookeeper-backups \
+                -- sh -c 'cat $(ls *.zk | tail -n 1)' \
                 | kubectl -n $0 exec -i zookeeper-0 -- zk pod restore";
     run_command(Command::new("bash").args(["-c", copy, &namespace.name]), "");
     namespace.wait_for_members(THREE);
