@@ -50,10 +50,6 @@ check_slow() {
     run_suite slow
 }
 
-check_clock() {
-    run_suite clock
-}
-
 check_e2e() {
     install_debian_packages strace curl jq openssl prometheus
     run_suite e2e

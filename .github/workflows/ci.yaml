@@ -23,7 +23,7 @@ jobs:
         steps:
           - format deployment links lints docs
           - test slow
-          - clock e2e
+          - e2e
           - sim sweeps
           - interop
           - containers
@@ -50,7 +50,7 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup default 1.95
       - uses: Swatinem/rust-cache@v2
-      - run: cargo test --locked --no-fail-fast --features _paused-clock
+      - run: cargo test --locked --no-fail-fast
 
   # This runner cannot start Linux containers, so the tests with containers are only linked.
   windows:

@@ -10,9 +10,7 @@ use zk_recipes::cache::{CacheOptions, Change, Changes, Snapshot};
 use zk_recipes::{ChildrenCache, Error, NodeCache, TreeCache};
 use zk_testkit::{OpCode, TestServer};
 
-#[cfg(feature = "_paused-clock")]
-use crate::common::clock::skip_time;
-use crate::common::clock::start_server_on_real_clock;
+use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
     ProxiedClient, next_session, or_timeout, start_direct_and_proxied, start_with_client,
     start_with_proxied_clients, use_test_runtime,
@@ -333,7 +331,6 @@ async fn an_unreadable_znode_is_left_out_and_read_later() {
     assert_eq!(cache.current().len(), 3);
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn a_change_whose_event_the_server_withheld_is_found() {
     let server = start_server_on_real_clock().await;
@@ -365,7 +362,6 @@ async fn a_change_costs_one_read_and_bookkeeping_znodes_are_hidden() {
     assert_eq!(client.count_requests(OpCode::GET_DATA), 1 + 1);
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn a_poll_reads_only_the_children_that_the_cache_lacks() {
     let server = start_server_on_real_clock().await;

@@ -12,9 +12,7 @@ use zk_recipes::discovery::{
 use zk_recipes::{Ddns, Error, Provider, Registry, ServiceInstance};
 use zk_testkit::{Direction, OpCode};
 
-#[cfg(feature = "_paused-clock")]
-use crate::common::clock::skip_time;
-use crate::common::clock::start_server_on_real_clock;
+use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
     ProxiedClient, next_session, or_timeout, run_until_blocked, start_direct_and_proxied,
     start_with_client, use_test_runtime,
@@ -460,7 +458,6 @@ async fn a_provider_decodes_only_the_instance_that_has_changed() {
     assert_eq!(DECODED.load(Ordering::Relaxed), 21);
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn a_failed_instance_returns_after_its_cooldown() {
     let server = start_server_on_real_clock().await;

@@ -9,9 +9,7 @@ use zk_recipes::value::ValueOptions;
 use zk_recipes::*;
 use zk_testkit::{Direction, ErrorCode, OpCode};
 
-#[cfg(feature = "_paused-clock")]
-use crate::common::clock::skip_time;
-use crate::common::clock::start_server_on_real_clock;
+use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::*;
 
 #[tokio::test]
@@ -121,7 +119,6 @@ async fn an_empty_text_is_a_value() {
     assert_eq!(value.get().await, Ok(Some(String::new())));
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn the_deletion_of_an_unreadable_znode_is_noticed_without_an_event() {
     let server = start_server_on_real_clock().await;
@@ -159,7 +156,6 @@ async fn a_refused_release_continues_when_the_acl_is_repaired() {
     assert!(client.lock().await.is_held());
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn an_idle_consumer_finds_an_item_that_was_unreadable_when_it_arrived() {
     let server = start_server_on_real_clock().await;

@@ -69,9 +69,8 @@ async fn an_increment_is_one_request_with_any_number_of_contenders() {
     assert!(sums.into_iter().eq(11..=210));
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test(start_paused = true)]
-#[ignore = "long: cargo xtask test clock"]
+#[ignore = "long: cargo xtask test slow"]
 async fn the_bytes_of_a_hand_over_do_not_depend_on_the_number_of_waiters() {
     // Timers would add requests on a slow machine.
     let _frozen = freeze_clock();

@@ -8,9 +8,7 @@ use zk_recipes::group::{FleetEvent, FleetEvents, FleetOptions, PersistentNodeOpt
 use zk_recipes::{Error, Fleet, Group, PersistentNode, TtlNode};
 use zk_testkit::{ErrorCode, OpCode, TestServer};
 
-#[cfg(feature = "_paused-clock")]
-use crate::common::clock::skip_time;
-use crate::common::clock::start_server_on_real_clock;
+use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
     ProxiedClient, SHORT_SESSION_TIMEOUT, connect_to, next_session, or_timeout,
     start_direct_and_proxied, start_server, start_with_client, start_with_proxied_clients,
@@ -278,7 +276,6 @@ async fn a_ttl_node_survives_a_lost_reply_and_rejected_renewals() {
     }
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn leaving_returns_when_the_session_ends_without_a_server() {
     let server = start_server_on_real_clock().await;
@@ -408,7 +405,6 @@ async fn a_crash_is_reported_even_if_the_agent_is_already_back() {
     assert_eq!(next_event(&mut events).await, r#"+a b"1""#);
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn an_agent_leaves_despite_the_time_limit_of_its_handle() {
     let server = start_server_on_real_clock().await;

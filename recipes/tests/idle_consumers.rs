@@ -28,7 +28,7 @@ async fn the_bytes_of_an_item_do_not_depend_on_the_backlog() {
 }
 
 #[tokio::test(start_paused = true)]
-#[ignore = "long: cargo xtask test clock"]
+#[ignore = "long: cargo xtask test slow"]
 async fn the_bytes_of_an_item_hardly_depend_on_the_number_of_consumers() {
     expect_flat_bytes((20, 0), (200, 0)).await;
 }

@@ -1,9 +1,5 @@
 //! Tests of the public interface. They are one binary, so shared code is compiled only once.
 #![expect(clippy::disallowed_methods, clippy::unwrap_used, reason = "tests")]
-#![cfg_attr(
-    not(feature = "_paused-clock"),
-    allow(dead_code, unused_imports, reason = "the omitted tests use them")
-)]
 
 mod barrier;
 mod cache;
@@ -16,7 +12,6 @@ mod ensemble;
 mod extensions;
 mod group;
 mod guards;
-#[cfg(feature = "_paused-clock")]
 mod idle_consumers;
 mod latch;
 mod load;

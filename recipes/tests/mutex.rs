@@ -13,9 +13,7 @@ use zk_recipes::lock::MutexGuard;
 use zk_recipes::{Error, LockOptions, LossPolicy, LossReason, Mutex, RwLock, Term};
 use zk_testkit::{Direction, ErrorCode, FrameContent, OpCode};
 
-#[cfg(feature = "_paused-clock")]
-use crate::common::clock::skip_time;
-use crate::common::clock::{freeze_clock, start_server_on_real_clock};
+use crate::common::clock::{freeze_clock, skip_time, start_server_on_real_clock};
 use crate::common::{
     HANG_TIMEOUT, LOCK_DIR, LONG_SESSION_TIMEOUT, ProxiedClient, SHORT_SESSION_TIMEOUT,
     client_builder, connect_to, list_lock_nodes, next_session, or_timeout, poll_then_drop,
@@ -103,7 +101,6 @@ async fn a_release_wakes_one_contender() {
     server.expect_only_nodes(&[LOCK_DIR]).await.unwrap();
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test(start_paused = true)]
 async fn locking_and_releasing_a_free_lock_takes_three_requests() {
     // After a short time, a holder would also watch its znode.
@@ -230,7 +227,6 @@ async fn the_fence_of_an_expired_lock_fails_in_the_next_session() {
 
 /// While a process is paused, its lease runs out. Another client may hold the lock when the process
 /// continues.
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn no_lock_is_granted_after_the_lease_ran_out() {
     let server = start_server_on_real_clock().await;
@@ -252,7 +248,6 @@ async fn no_lock_is_granted_after_the_lease_ran_out() {
 
 /// The lease runs out while the client holds the lock. Work must not start, even if the client has
 /// not noticed the loss yet.
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn no_work_begins_after_the_lease_ran_out() {
     let server = start_server_on_real_clock().await;
@@ -403,7 +398,6 @@ async fn the_policy_on_suspend_loses_the_lock_with_the_connection() {
 }
 
 /// The connection is still open, but its replies are too early to extend the lease.
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn a_lease_that_runs_out_loses_the_lock_even_while_connected() {
     let server = start_server_on_real_clock().await;
@@ -425,7 +419,6 @@ async fn a_lease_that_runs_out_loses_the_lock_even_while_connected() {
 
 /// CURATOR-460: without any reply from a server, the client loses the lock before the servers give
 /// it to the next contender.
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn the_lease_ends_before_the_next_contender_holds() {
     let server = start_server_on_real_clock().await;
@@ -447,7 +440,6 @@ async fn the_lease_ends_before_the_next_contender_holds() {
 
 /// The session timeout is longer than any wait in this test. So only the disconnect timeout frees
 /// the lock.
-#[cfg(feature = "_paused-clock")]
 #[tokio::test(start_paused = true)]
 async fn a_disconnected_holder_stops_before_the_next_contender_holds() {
     let _frozen = freeze_clock();
@@ -471,7 +463,6 @@ async fn a_disconnected_holder_stops_before_the_next_contender_holds() {
     drop(refusal);
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn the_policy_on_expiry_keeps_the_lock_until_the_session_ends() {
     let server = start_server_on_real_clock().await;

@@ -11,9 +11,7 @@ use zk_recipes::queue::{Deliveries, Delivery, Items, QueueFormat, QueueOptions};
 use zk_recipes::{DelayQueue, Error, LossReason, PriorityQueue, Queue};
 use zk_testkit::{Direction, ErrorCode, Frame, OpCode};
 
-#[cfg(feature = "_paused-clock")]
-use crate::common::clock::skip_time;
-use crate::common::clock::start_server_on_real_clock;
+use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
     LONG_SESSION_TIMEOUT, ProxiedClient, assert_term_lost, client_builder, connect_to,
     next_session, or_timeout, run_until_blocked, start_direct_and_proxied, start_with_client,
@@ -99,7 +97,6 @@ async fn another_consumer_gets_the_item_after_the_session_expires() {
     assert_eq!(next_delivery(&mut lost).await.item(), "2");
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn a_consumer_that_takes_too_long_loses_the_item() {
     let server = start_server_on_real_clock().await;
@@ -630,7 +627,6 @@ async fn a_batch_with_long_paths_can_be_acknowledged() {
     or_timeout(ack).await.unwrap();
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn the_end_of_the_work_time_wakes_the_consumer() {
     let server = start_server_on_real_clock().await;
@@ -660,7 +656,6 @@ async fn a_failed_item_comes_back_after_a_growing_pause() {
     }
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn failed_items_come_back_alone_and_do_not_starve_the_others() {
     let server = start_server_on_real_clock().await;
@@ -685,7 +680,6 @@ async fn failed_items_come_back_alone_and_do_not_starve_the_others() {
     }
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn a_reply_after_the_request_timeout_loses_no_item() {
     let server = start_server_on_real_clock().await;

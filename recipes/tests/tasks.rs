@@ -17,9 +17,7 @@ use zk_recipes::{
     Error, Layout, LockOptions, LossReason, Partitioner, TaskPool, TimeLease, TwoPhaseCommit,
 };
 
-#[cfg(feature = "_paused-clock")]
-use crate::common::clock::skip_time;
-use crate::common::clock::start_server_on_real_clock;
+use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
     ProxiedClient, SHORT_SESSION_TIMEOUT, assert_term_lost, connect_to, next_session, or_timeout,
     start_direct_and_proxied, start_server, start_with_client, start_with_proxied_clients,
@@ -139,7 +137,6 @@ async fn an_expired_member_loses_its_items_and_gets_them_again() {
     }
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn a_member_without_a_connection_stops_before_another_begins() {
     let server = start_server_on_real_clock().await;
@@ -257,7 +254,6 @@ async fn next_task(tasks: &mut Tasks) -> TaskGuard {
     or_timeout(tasks.next()).await.unwrap().unwrap()
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn a_standby_continues_where_a_failed_worker_has_stopped() {
     let server = start_server_on_real_clock().await;
@@ -447,7 +443,6 @@ fn lease(zk: &Handle, id: &str) -> TimeLease {
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn a_time_lease_belongs_to_one_client_until_its_end() {
     let server = start_server_on_real_clock().await;
@@ -797,7 +792,6 @@ async fn a_forbidden_item_stops_no_other_item_and_is_tried_again() {
     assert_eq!(next_partition(&mut member).await.item(), "a");
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn a_failing_item_moves_alone_and_returns_when_the_decline_expires() {
     let server = start_server_on_real_clock().await;

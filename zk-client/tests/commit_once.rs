@@ -41,7 +41,6 @@ async fn child_count(zk: &Handle, path: &str) -> usize {
     zk.children(path).await.unwrap().names.len()
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test(start_paused = true)]
 async fn a_reply_after_the_time_limit_is_a_success() {
     let limit = Duration::from_secs(1);

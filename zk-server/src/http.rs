@@ -254,7 +254,6 @@ fn is_safe_from_dns_rebinding(host: &str, own_names: &[String]) -> bool {
 mod tests {
     use super::*;
 
-    #[cfg(feature = "_paused-clock")]
     #[tokio::test(start_paused = true)]
     async fn only_an_exempt_request_may_exceed_the_time_limit() {
         for (is_exempt, status) in [(true, 200), (false, 503)] {

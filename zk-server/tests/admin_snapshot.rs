@@ -235,7 +235,6 @@ async fn a_download_on_the_client_port_shows_one_zxid_and_excludes_others() {
     server.shutdown().await.unwrap();
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn a_session_that_stops_its_download_does_not_block_other_backups() {
     let (_dir, server) = start_temp_server(|config| {

@@ -59,7 +59,6 @@ async fn a_frame_that_is_shorter_than_a_header_closes_the_connection() {
     server.shutdown().await.unwrap();
 }
 
-#[cfg(feature = "_paused-clock")]
 #[tokio::test]
 async fn a_connection_without_a_handshake_is_closed_at_the_deadline() {
     const DEADLINE: Duration = Duration::from_secs(600);

@@ -1,10 +1,6 @@
 //! Tests of the server through its public interface. They are one binary, so it is linked only
 //! once.
 #![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests")]
-#![cfg_attr(
-    not(feature = "_paused-clock"),
-    allow(dead_code, unused_imports, reason = "the omitted tests use them")
-)]
 
 mod access;
 mod admin;

@@ -35,10 +35,6 @@ const SUITES_PACKAGES: [&str; 13] = [
     "-pzk-tls",
 ];
 
-/// The packages with the feature `_paused-clock`. Only the suite `clock` builds their tests.
-pub(crate) const CLOCK_PACKAGES: [&str; 4] =
-    ["-pzk-client", "-pzk-recipes", "-pzk-server", "-pzk-survey"];
-
 /// `cargo run` sets the variable. Its value during the build may name another checkout, if both
 /// share a target directory.
 pub(crate) fn workspace_root() -> PathBuf {
@@ -136,13 +132,11 @@ mod tests {
     #[test]
     fn the_suites_reuse_the_build_of_their_binaries() {
         let binaries = crates_with_features(&["--workspace", "--edges=no-dev"]);
-        for more_packages in [&[][..], &CLOCK_PACKAGES] {
-            let tests = crates_with_features(&[&SUITES_PACKAGES, more_packages].concat());
-            let built_twice: Vec<_> = binaries.difference(&tests).collect();
-            assert!(
-                built_twice.is_empty(),
-                "see workspace-hack: {built_twice:?}"
-            );
-        }
+        let tests = crates_with_features(&SUITES_PACKAGES);
+        let built_twice: Vec<_> = binaries.difference(&tests).collect();
+        assert!(
+            built_twice.is_empty(),
+            "see workspace-hack: {built_twice:?}"
+        );
     }
 }

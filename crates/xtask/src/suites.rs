@@ -5,9 +5,7 @@ use std::process::Command;
 use anyhow::Result;
 use clap::ValueEnum;
 
-use crate::cargo::{
-    CLOCK_PACKAGES, SUITES_PROFILE, build_binaries, nextest_command, run_command, suite_command,
-};
+use crate::cargo::{SUITES_PROFILE, build_binaries, nextest_command, run_command, suite_command};
 use crate::tools::{
     self, APACHE, BROWSER, CURATOR, CURL, DOCKER, ExternalTool, JQ, KAZOO, KERBEROS,
     KERBEROS_HEADERS, KUBERNETES, MMDEBSTRAP, MOUNT_NAMESPACES, NEXTEST, PKITS, PROMETHEUS,
@@ -20,8 +18,6 @@ const CONTAINER_TESTS: [&str; 2] = ["--features=container", "--test=containers"]
 pub(crate) enum Suite {
     /// The tests that `cargo test` ignores, because they take long or need real time.
     Slow,
-    /// All tests of client, recipes, server and survey, with those that control tokio's clock.
-    Clock,
     /// Server processes under crashes, partitions and attacks, `zk`, the examples and the guide.
     E2e,
     /// Apache ZooKeeper's server and tools, Curator, kazoo, a browser and NIST's certificates.
@@ -57,9 +53,6 @@ pub(crate) fn run_suite(suite: Suite, arguments: &[String]) -> Result<()> {
     let binaries = build_binaries(SUITES_PROFILE, &["zk-server", "zk"])?;
     let mut tests = suite_command(profile, &binaries);
     match suite {
-        Suite::Clock => {
-            tests.args(CLOCK_PACKAGES);
-        }
         Suite::E2e => {
             // Production machines have enough CPUs for tokio's multi-threaded scheduler.
             let threads = std::env::var_os("ZK_THREADS").unwrap_or_else(|| "4".into());
@@ -103,7 +96,7 @@ impl Suite {
                 BROWSER,
                 PKITS,
             ],
-            Self::Slow | Self::Clock | Self::Sim | Self::Sweeps | Self::Injected => &[NEXTEST],
+            Self::Slow | Self::Sim | Self::Sweeps | Self::Injected => &[NEXTEST],
             Self::Containers => &[NEXTEST, DOCKER, JQ, APACHE],
             Self::Image => &[NEXTEST, DOCKER, RELEASE_FILES],
             Self::Package => &[NEXTEST, DOCKER, MMDEBSTRAP, RELEASE_FILES],

@@ -22,7 +22,6 @@ mod split;
 mod survey;
 mod target;
 #[cfg(test)]
-#[cfg(feature = "_paused-clock")]
 mod tests;
 mod word;
 

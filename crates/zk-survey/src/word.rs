@@ -159,7 +159,6 @@ mod tests {
         assert!(check("0x1\n\t/wchc is not executed because\n").is_ok());
     }
 
-    #[cfg(feature = "_paused-clock")]
     #[tokio::test(start_paused = true)]
     async fn a_server_that_sends_nothing_reaches_the_time_limit() {
         let (client, _server) = tokio::io::duplex(64);

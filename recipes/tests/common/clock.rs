@@ -27,7 +27,6 @@ pub(crate) async fn start_server_on_real_clock() -> TestServer {
 }
 
 /// Advances the clock without running any task, as a pause of the process does.
-#[cfg(feature = "_paused-clock")]
 pub(crate) fn skip_time(duration: Duration) {
     tokio::time::pause();
     // The first poll advances the clock. The rest of the future only yields.

@@ -196,7 +196,6 @@ fn classify_answer(answer: SurveyResult<String>) -> ProbeOutcome {
 }
 
 #[cfg(test)]
-#[cfg(feature = "_paused-clock")]
 mod tests {
     use std::future::ready;
 

@@ -130,7 +130,6 @@ pub(super) fn contains_ip(addresses: &[SocketAddr], ip: IpAddr) -> bool {
 }
 
 #[cfg(test)]
-#[cfg(feature = "_paused-clock")]
 mod tests {
     use tokio::time::sleep;
 
