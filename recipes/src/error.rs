@@ -2,9 +2,9 @@
 
 use zk_client::{CodecError, ErrorKind, Outcome, SessionEnd, WatchEnd};
 
-use crate::core::arguments::invalid_path;
 use crate::fencing_token::FencingToken;
 use crate::resource::Resource;
+use crate::support::arguments::invalid_path;
 
 /// Why a recipe failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

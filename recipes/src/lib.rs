@@ -74,12 +74,12 @@
 pub mod barrier;
 pub mod cache;
 pub mod config;
-mod core;
 pub mod discovery;
 pub mod election;
 mod error;
 mod fencing_token;
 pub mod group;
+mod guard;
 // `tests/guide` runs the examples, so they are no doctests.
 #[cfg(all(doc, not(doctest)))]
 pub mod guide;
@@ -91,20 +91,21 @@ mod resource;
 pub mod simulation;
 #[cfg(test)]
 mod span_tests;
+mod support;
 pub mod tasks;
 pub mod value;
 
 pub use barrier::{Barrier, DoubleBarrier};
 pub use cache::{ChildrenCache, NodeCache, TreeCache};
 pub use config::{Config, ConfigStore};
-pub use core::guard::{AnyGuard, Guard};
-pub use core::lock_options::LockOptions;
-pub use core::term::{LossPolicy, Term};
 pub use discovery::{Ddns, Provider, Registry, ServiceInstance};
 pub use election::{LeaderLatch, LeaderSelector, LeaderView};
 pub use error::{Error, LossReason, Lost, Result};
 pub use fencing_token::FencingToken;
 pub use group::{Fleet, Group, PersistentNode, TtlNode};
+pub use guard::term::{LossPolicy, Term};
+pub use guard::{AnyGuard, Guard};
+pub use lock::options::LockOptions;
 pub use lock::{MultiLock, Mutex, RwLock, Semaphore};
 pub use queue::{DelayQueue, PriorityQueue, Queue};
 pub use resource::Resource;

@@ -24,16 +24,18 @@ use std::time::Duration;
 use zk_client::ops::AclRule;
 use zk_client::{ErrorKind, Handle, OwnedNode, WatchEvent, Zxid};
 
-use crate::core::arguments::{check_path, invalid_argument};
-use crate::core::attempts::{Attempt, RetryExt, in_session, repeat, wait_for_event, with_timeout};
-use crate::core::guard::guard;
-use crate::core::held_nodes::delete_owned_node;
-use crate::core::lock_options::LockOptions;
-use crate::core::lock_queue::{LockQueue, list_children, wait_for_removal};
-use crate::core::removal::delete_unless_newer;
 use crate::error::{Error, Result};
+use crate::guard::guard;
+use crate::guard::held_nodes::delete_owned_node;
 use crate::layout::child_path;
+use crate::lock::lock_queue::{LockQueue, list_children, wait_for_removal};
+use crate::lock::options::LockOptions;
 use crate::resource::Resource;
+use crate::support::arguments::{check_path, invalid_argument};
+use crate::support::attempts::{
+    Attempt, RetryExt, in_session, repeat, wait_for_event, with_timeout,
+};
+use crate::support::removal::delete_unless_newer;
 
 /// The child that exists while a round is in progress.
 const READY_NODE: &str = "ready";

@@ -10,12 +10,12 @@ use tracing::warn;
 use zk_client::layout::KEEP_NODE;
 use zk_client::{ErrorKind, Handle};
 
-use crate::core::attempts::{RetryExt, with_timeout};
-use crate::core::lock_queue::wait_for_removal;
-use crate::core::removal::delete_if_exists;
-use crate::core::stale_reads::is_stale_method;
 use crate::error::{Error, Result};
 use crate::layout::child_path;
+use crate::lock::lock_queue::wait_for_removal;
+use crate::support::attempts::{RetryExt, with_timeout};
+use crate::support::removal::delete_if_exists;
+use crate::support::stale_reads::is_stale_method;
 
 /// A barrier. All clients wait while its znode exists. It is compatible with Curator's
 /// `DistributedBarrier` and kazoo's `Barrier`.

@@ -22,13 +22,20 @@
 //! znode below was unreadable, the cache misses the changes of that time until the znode changes
 //! again or the client reconnects.
 
+pub(crate) mod child_listing;
+pub(crate) mod index;
+pub(crate) mod local_copy;
+pub(crate) mod node_map;
+mod updater;
+pub(crate) mod znode_cache;
+
 use std::sync::Arc;
 
 use zk_client::{Handle, Zxid};
 
-pub use crate::core::node_map::CachedNode;
-pub use crate::core::znode_cache::{CacheOptions, Change, Changes, Snapshot};
-use crate::core::znode_cache::{CacheScope, ZnodeCache};
+pub use crate::cache::node_map::CachedNode;
+pub use crate::cache::znode_cache::{CacheOptions, Change, Changes, Snapshot};
+use crate::cache::znode_cache::{CacheScope, ZnodeCache};
 use crate::error::Result;
 
 /// Declares a cache. `$view` converts a [`Snapshot`] into the contents that users get.

@@ -9,8 +9,8 @@ use std::str::FromStr;
 
 use zk_client::Stat;
 
-use crate::core::arguments::invalid_argument;
 use crate::error::{Error, Result};
+use crate::support::arguments::invalid_argument;
 
 /// Identifies the revision that an editor has read, for
 /// [`ConfigStore::publish_if`](crate::ConfigStore::publish_if).

@@ -18,12 +18,12 @@ use zk_client::{Codec, CodecError, Decoder, ErrorKind, Handle, Json, Node, Txn};
 
 use super::staged::StagedValue;
 use super::{HISTORY_NODE, REVISION_PREFIX, RevisionId, STAGED_NODE};
-use crate::core::arguments::{check_path, check_share};
-use crate::core::attempts::RetryExt;
-use crate::core::options::options;
-use crate::core::stale_reads::{is_stale_method, sync_unless_read_only};
 use crate::error::{Error, Result, is_applied};
 use crate::layout::child_path;
+use crate::support::arguments::{check_path, check_share};
+use crate::support::attempts::RetryExt;
+use crate::support::options::options;
+use crate::support::stale_reads::{is_stale_method, sync_unless_read_only};
 
 /// The number of revisions that the history keeps.
 const REVISIONS_MAX: usize = 100;

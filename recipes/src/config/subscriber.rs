@@ -27,14 +27,14 @@ use zk_client::{CodecError, Decoder, Handle, Json};
 
 use super::staged::StagedValue;
 use super::{STAGED_NODE, local_file};
-use crate::core::arguments::check_path;
-use crate::core::local_copy::{CopyState, CopyStatus, LocalCopy, is_connected};
-use crate::core::lock_metrics::add_to_gauge;
-use crate::core::options::options;
-use crate::core::stream::named_stream;
-use crate::core::znode_cache::{CacheOptions, CacheScope, Snapshot, ZnodeCache};
+use crate::cache::local_copy::{CopyState, CopyStatus, LocalCopy, is_connected};
+use crate::cache::znode_cache::{CacheOptions, CacheScope, Snapshot, ZnodeCache};
 use crate::error::{Error, Result};
+use crate::guard::lock_metrics::add_to_gauge;
 use crate::layout::child_path;
+use crate::support::arguments::check_path;
+use crate::support::options::options;
+use crate::support::stream::named_stream;
 
 options! {
     /// Options of a [`Config`]. Its codec only needs to be a [`Decoder`].

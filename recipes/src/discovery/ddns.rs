@@ -23,13 +23,13 @@ use zk_client::{Handle, Zxid};
 
 use super::registry::read_instance;
 use super::share_of;
-use crate::core::arguments::{check_share, invalid_argument};
-use crate::core::cache_index::{CacheIndex, lock_index};
-use crate::core::node_map::CachedNode;
-use crate::core::options::options;
-use crate::core::znode_cache::{CacheScope, Change, ZnodeCache};
+use crate::cache::index::{CacheIndex, lock_index};
+use crate::cache::node_map::CachedNode;
+use crate::cache::znode_cache::{CacheScope, Change, ZnodeCache};
 use crate::error::Result;
 use crate::layout::ServiceInstance;
+use crate::support::arguments::{check_share, invalid_argument};
+use crate::support::options::options;
 
 /// The maximum length of a label in DNS. A label is the text between two dots of a name.
 const LABEL_BYTES_MAX: usize = 63;

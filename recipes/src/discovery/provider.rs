@@ -22,13 +22,13 @@ use zk_client::Handle;
 use super::registry::{is_in_service, read_instance};
 use super::strategy::find_candidate;
 use super::{Candidate, Strategy, share_of};
-use crate::core::arguments::{DURATION_MAX, check_share};
-use crate::core::cache_index::{CacheIndex, lock_index};
-use crate::core::clock::now;
-use crate::core::options::options;
-use crate::core::znode_cache::{CacheScope, Change, ZnodeCache};
+use crate::cache::index::{CacheIndex, lock_index};
+use crate::cache::znode_cache::{CacheScope, Change, ZnodeCache};
 use crate::error::Result;
 use crate::layout::ServiceInstance;
+use crate::support::arguments::{DURATION_MAX, check_share};
+use crate::support::clock::now;
+use crate::support::options::options;
 
 options! {
     /// Options of a [`Provider`].

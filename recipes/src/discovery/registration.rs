@@ -13,10 +13,10 @@ use serde_json::Value;
 use zk_client::{Handle, Parents, Stat};
 
 use super::registry::encode_instance;
-use crate::core::arguments::invalid_argument;
-use crate::core::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
 use crate::error::{Error, Result};
+use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
 use crate::layout::{ServiceInstance, ServiceType};
+use crate::support::arguments::invalid_argument;
 
 /// The registration of an instance. The instance stays registered until you drop this value. If
 /// another client registers an instance with the same name and id, the newest client wins.

@@ -29,15 +29,15 @@ use zk_client::{Codec, ErrorKind, Handle, Json};
 use zk_proto::path::parent_of;
 
 use super::{Provider, ProviderOptions, Registration, RoundRobin, Strategy};
-use crate::core::arguments::{check_name, check_path};
-use crate::core::attempts::RetryExt;
-use crate::core::child_listing::PAGE_CHILDREN_MAX;
-use crate::core::clock::{to_unix_ms, wall_clock_now};
-use crate::core::removal::delete_if_exists;
-use crate::core::stale_reads::{is_stale_method, sync_unless_read_only};
+use crate::cache::child_listing::PAGE_CHILDREN_MAX;
 use crate::error::{Result, is_applied};
 use crate::layout::json::patch_object;
 use crate::layout::{ServiceInstance, ServiceType, child_path, is_reserved_name};
+use crate::support::arguments::{check_name, check_path};
+use crate::support::attempts::RetryExt;
+use crate::support::clock::{to_unix_ms, wall_clock_now};
+use crate::support::removal::delete_if_exists;
+use crate::support::stale_reads::{is_stale_method, sync_unless_read_only};
 
 /// The services below one path, in the format of Curator's service discovery and Spring Cloud
 /// ZooKeeper. `P` is the type of the payload of each instance.

@@ -9,10 +9,10 @@ use tower::discover::Change as TowerChange;
 
 use super::Provider;
 use super::registry::{is_in_service, read_instance};
-use crate::core::stream::named_stream;
-use crate::core::znode_cache::Change;
+use crate::cache::znode_cache::Change;
 use crate::error::Result;
 use crate::layout::ServiceInstance;
+use crate::support::stream::named_stream;
 
 named_stream! {
     /// The instances of a service as [`tower::discover::Discover`], for example for

@@ -23,16 +23,16 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 use zk_client::{ErrorKind, Handle, IntoData, Outcome};
 
-use crate::core::attempts::{RetryExt, TaskBackoff, with_timeout};
-use crate::core::guard::guard;
-use crate::core::lock_metrics::record_lock_times;
-use crate::core::lock_options::LockOptions;
-use crate::core::lock_queue::{LockQueue, LockWaiter, Participant};
-use crate::core::stale_reads::is_stale_method;
-use crate::core::term::Term;
 use crate::error::{Error, LossReason, Result};
+use crate::guard::guard;
+use crate::guard::lock_metrics::record_lock_times;
+use crate::guard::term::Term;
 use crate::layout::LockKind;
+use crate::lock::lock_queue::{LockQueue, LockWaiter, Participant};
+use crate::lock::options::LockOptions;
 use crate::resource::Resource;
+use crate::support::attempts::{RetryExt, TaskBackoff, with_timeout};
+use crate::support::stale_reads::is_stale_method;
 
 /// A candidate in a leader election. Each candidate creates an ephemeral sequential znode in a
 /// directory, and the candidate with the oldest znode leads. The data of the znode is the

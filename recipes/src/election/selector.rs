@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use zk_client::Handle;
 
-use crate::core::lock_metrics::record_lock_times;
-use crate::core::lock_options::LockOptions;
-use crate::core::lock_queue::{LockQueue, Participant};
-use crate::core::stale_reads::is_stale_method;
-use crate::core::term::Term;
 use crate::error::Result;
+use crate::guard::lock_metrics::record_lock_times;
+use crate::guard::term::Term;
 use crate::layout::LockKind;
+use crate::lock::lock_queue::{LockQueue, Participant};
+use crate::lock::options::LockOptions;
 use crate::resource::Resource;
+use crate::support::stale_reads::is_stale_method;
 
 /// Runs some work each time this client becomes the leader.
 ///

@@ -7,12 +7,12 @@
 use futures::stream;
 use zk_client::{Handle, OneShot};
 
-use crate::core::attempts::{RetryExt, TaskBackoff, wait_for_event};
-use crate::core::lock_queue::{Participant, sort_contenders};
-use crate::core::stale_reads::is_stale_method;
-use crate::core::stream::named_stream;
 use crate::error::Result;
 use crate::layout::{ContenderQueue, child_path};
+use crate::lock::lock_queue::{Participant, sort_contenders};
+use crate::support::attempts::{RetryExt, TaskBackoff, wait_for_event};
+use crate::support::stale_reads::is_stale_method;
+use crate::support::stream::named_stream;
 
 /// Shows which client leads or holds a lock. The view creates no znode.
 ///

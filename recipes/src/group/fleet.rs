@@ -26,14 +26,14 @@ use zk_client::{ErrorKind, Handle, IntoData};
 
 use super::PersistentNode;
 use crate::cache::{CachedNode, Change, ChildrenCache, Snapshot};
-use crate::core::arguments::{DURATION_MAX, check_path};
-use crate::core::attempts::{RetryExt, until_session_ends};
-use crate::core::clock::now;
-use crate::core::held_nodes::delete_owned_node;
-use crate::core::options::options;
-use crate::core::stream::named_stream;
 use crate::error::{Error, Result};
+use crate::guard::held_nodes::delete_owned_node;
 use crate::layout::child_path;
+use crate::support::arguments::{DURATION_MAX, check_path};
+use crate::support::attempts::{RetryExt, until_session_ends};
+use crate::support::clock::now;
+use crate::support::options::options;
+use crate::support::stream::named_stream;
 
 const EXIT_LOG_COUNT: usize = 16;
 const EXIT_LOG_BYTES_MAX: usize = 16 << 10;

@@ -1,6 +1,7 @@
 //! Members of a group, and other znodes that exist as long as their owner.
 
 mod fleet;
+pub(crate) mod keep_alive;
 mod member;
 mod node;
 mod ttl;

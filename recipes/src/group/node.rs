@@ -5,11 +5,11 @@
 
 use zk_client::{Handle, IntoData, Parents, Stat};
 
-use crate::core::arguments::{check_name, check_path};
-use crate::core::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
-use crate::core::options::options;
 use crate::error::{Error, Result};
+use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
 use crate::layout::child_path;
+use crate::support::arguments::{check_name, check_path};
+use crate::support::options::options;
 
 options! {
     /// Options of a [`PersistentNode`].

@@ -16,11 +16,11 @@ use zk_client::{ErrorKind, Handle, IntoData, Parents, RetryPolicy};
 use zk_proto::TTL_MS_MAX;
 
 use super::PersistentNode;
-use crate::core::arguments::{check_deletable_path, invalid_argument};
-use crate::core::attempts::{Attempt, RetryExt, TaskBackoff, repeat};
-use crate::core::clock::now;
 use crate::error::{Error, Result};
 use crate::layout::child_path;
+use crate::support::arguments::{check_deletable_path, invalid_argument};
+use crate::support::attempts::{Attempt, RetryExt, TaskBackoff, repeat};
+use crate::support::clock::now;
 
 /// The name of a child. Servers do not delete a znode that has children, so the child keeps its
 /// parent alive. Writing to the child does not trigger the watches on the parent.

@@ -1,13 +1,15 @@
 //! Locks.
 
+pub(crate) mod lock_queue;
 mod multi;
 mod mutex;
+pub(crate) mod options;
 mod rw;
 mod semaphore;
+mod upgrade;
 
+pub use lock_queue::Participant;
 pub use multi::{MultiLock, MultiLockGuard};
 pub use mutex::{Mutex, MutexGuard};
 pub use rw::{ReadGuard, RwLock, UpgradableGuard, WriteGuard};
 pub use semaphore::{Limit, Permit, Semaphore};
-
-pub use crate::core::lock_queue::Participant;

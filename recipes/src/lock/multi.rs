@@ -11,17 +11,17 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use zk_client::Handle;
 
-use crate::core::arguments::invalid_argument;
-use crate::core::attempts::{while_connected, with_timeout};
-use crate::core::guard::guard;
-use crate::core::held_nodes::HeldNodes;
-use crate::core::lock_metrics::record_lock_times;
-use crate::core::lock_options::LockOptions;
-use crate::core::lock_queue::{LockQueue, Participant};
-use crate::core::stale_reads::is_stale;
 use crate::error::Result;
 use crate::fencing_token::FencingToken;
+use crate::guard::guard;
+use crate::guard::held_nodes::HeldNodes;
+use crate::guard::lock_metrics::record_lock_times;
 use crate::layout::LockKind;
+use crate::lock::lock_queue::{LockQueue, Participant};
+use crate::lock::options::LockOptions;
+use crate::support::arguments::invalid_argument;
+use crate::support::attempts::{while_connected, with_timeout};
+use crate::support::stale_reads::is_stale;
 
 /// Several [`Mutex`](crate::Mutex)es that a client holds together. The client takes them in the
 /// order of their paths. So clients that need some of the same locks cannot deadlock.

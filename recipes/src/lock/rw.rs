@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use zk_client::Handle;
 
-use crate::core::attempts::{while_connected, with_timeout};
-use crate::core::guard::guard;
-use crate::core::lock_metrics::record_lock_times;
-use crate::core::lock_options::LockOptions;
-use crate::core::lock_queue::{LockQueue, Participant};
-use crate::core::stale_reads::is_stale_method;
 use crate::error::Result;
+use crate::guard::guard;
+use crate::guard::lock_metrics::record_lock_times;
 use crate::layout::LockKind;
+use crate::lock::lock_queue::{LockQueue, Participant};
+use crate::lock::options::LockOptions;
+use crate::support::attempts::{while_connected, with_timeout};
+use crate::support::stale_reads::is_stale_method;
 
 /// A fair lock that either many readers or one writer can hold. Readers that arrive after a waiting
 /// writer wait behind it. Fencing tokens grow from writer to writer. Do not compare them with the

@@ -24,20 +24,20 @@ use zk_client::layout::MANY_PERMITS_PREFIX;
 use zk_client::ops::AclRule;
 use zk_client::{Handle, OneShot, OwnedNode, Zxid};
 
-use crate::core::arguments::{check_path, invalid_argument};
-use crate::core::attempts::{RetryExt, wait_for_event, while_connected, with_timeout};
-use crate::core::guard::guard;
-use crate::core::held_nodes::{HeldNodes, delete_owned_node};
-use crate::core::lock_metrics::record_lock_times;
-use crate::core::lock_options::LockOptions;
-use crate::core::lock_queue::{
+use crate::error::{Error, Result};
+use crate::guard::guard;
+use crate::guard::held_nodes::{HeldNodes, delete_owned_node};
+use crate::guard::lock_metrics::record_lock_times;
+use crate::layout::{ContenderQueue, Layout, LockKind, child_path, is_reserved_name};
+use crate::lock::lock_queue::{
     LockQueue, LockWaiter, Participant, WaiterPosition, create_if_held, list_children,
     sort_contenders,
 };
-use crate::core::stale_reads::is_stale_method;
-use crate::error::{Error, Result};
-use crate::layout::{ContenderQueue, Layout, LockKind, child_path, is_reserved_name};
+use crate::lock::options::LockOptions;
 use crate::resource::Resource;
+use crate::support::arguments::{check_path, invalid_argument};
+use crate::support::attempts::{RetryExt, wait_for_event, while_connected, with_timeout};
+use crate::support::stale_reads::is_stale_method;
 
 /// Where the number of permits of a [`Semaphore`] is defined.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -35,10 +35,10 @@ use super::idle_line::wait_in_idle_line;
 use super::item_node::ItemDecoder;
 use super::state::QueueState;
 use super::unclaimed_items::UnclaimedItems;
-use crate::core::arguments::invalid_argument;
-use crate::core::attempts::{RetryExt, TaskBackoff};
 use crate::error::{Error, Result, is_write_conflict};
 use crate::layout::Rank;
+use crate::support::arguments::invalid_argument;
+use crate::support::attempts::{RetryExt, TaskBackoff};
 
 /// The most items that a consumer takes at once.
 const BATCH_ITEMS_MAX: usize = 1000;

@@ -12,10 +12,10 @@ use zk_client::{Acl, ErrorKind, Handle, Node};
 
 use super::item_node::{ExpectedNode, commit_if_present, item_txn};
 use super::state::{BATCH_BYTES_MAX, QueueState};
-use crate::core::attempts::RetryExt;
 use crate::error::{Result, is_applied};
 use crate::layout::child_path;
 use crate::simulation::rng;
+use crate::support::attempts::RetryExt;
 
 impl QueueState {
     pub(super) async fn move_to_dead_items(

@@ -23,16 +23,16 @@ use zk_client::{ErrorKind, Outcome, OwnedNode, Parents, SessionRef, Zxid};
 use super::consumer::{Consumer, ItemChoice, on_task_failure};
 use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
 use super::state::{QueueState, is_missing};
-use crate::core::arguments::DURATION_MAX;
-use crate::core::attempts::RetryExt;
-use crate::core::clock::now;
-use crate::core::guard::Guard;
-use crate::core::held_nodes::HeldNodes;
-use crate::core::stream::named_stream;
-use crate::core::term::Term;
 use crate::error::{Error, LossReason, Result};
+use crate::guard::Guard;
+use crate::guard::held_nodes::HeldNodes;
+use crate::guard::term::Term;
 use crate::layout::child_path;
 use crate::resource::Resource;
+use crate::support::arguments::DURATION_MAX;
+use crate::support::attempts::RetryExt;
+use crate::support::clock::now;
+use crate::support::stream::named_stream;
 
 named_stream! {
     /// The items of a [`Queue`](crate::Queue), each claimed for this consumer. After an error, the

@@ -21,10 +21,10 @@ use zk_client::{OwnedNode, Parents};
 use super::consumer::on_task_failure;
 use super::state::QueueState;
 use super::unclaimed_items::UnclaimedItems;
-use crate::core::attempts::{RetryExt, in_session};
 use crate::error::Result;
 use crate::layout::child_path;
 use crate::simulation::acl_poll_interval;
+use crate::support::attempts::{RetryExt, in_session};
 
 /// Waits in the line until this consumer is needed. Returns the items if it still watches them.
 ///

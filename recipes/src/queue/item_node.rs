@@ -11,8 +11,8 @@ use tracing::warn;
 use zk_client::{CodecError, Handle, Node, Outcome, RetryPolicy, Txn, Zxid};
 
 use super::state::QueueState;
-use crate::core::attempts::{Attempt, RetryExt, repeat};
 use crate::error::Result;
+use crate::support::attempts::{Attempt, RetryExt, repeat};
 
 /// The decoding half of a queue's codec.
 pub(super) type ItemDecoder<T> = Arc<dyn Fn(&[u8]) -> Result<T, CodecError> + Send + Sync>;

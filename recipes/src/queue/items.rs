@@ -19,10 +19,10 @@ use super::consumer::{Consumer, ItemChoice};
 use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
 use super::removal_task::{RevocableItems, run_removal};
 use super::state::QueueState;
-use crate::core::attempts::{RetryExt, TaskBackoff};
-use crate::core::stream::named_stream;
 use crate::error::{Error, Result, is_write_conflict};
 use crate::layout::Rank;
+use crate::support::attempts::{RetryExt, TaskBackoff};
+use crate::support::stream::named_stream;
 
 named_stream! {
     /// The items of a [`Queue`](crate::Queue). Each item is removed from the queue before the

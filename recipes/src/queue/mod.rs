@@ -39,9 +39,9 @@ use std::time::Duration;
 
 use zk_client::Raw;
 
-use crate::core::arguments::{check_path, invalid_argument};
-use crate::core::options::options;
 use crate::error::Result;
+use crate::support::arguments::{check_path, invalid_argument};
+use crate::support::options::options;
 
 options! {
     /// Options of a [`Queue`]. All clients of a queue must use the same format and the same paths.

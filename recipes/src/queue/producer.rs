@@ -16,12 +16,12 @@ use zk_client::{Acl, Handle, Txn};
 
 use super::consumer::on_task_failure;
 use super::state::{QueueState, is_missing};
-use crate::core::arguments::invalid_argument;
-use crate::core::attempts::RetryExt;
-use crate::core::clock::now;
-use crate::core::lock_queue::wait_for_children;
 use crate::error::Result;
 use crate::layout::{QueueFormat, Rank};
+use crate::lock::lock_queue::wait_for_children;
+use crate::support::arguments::invalid_argument;
+use crate::support::attempts::RetryExt;
+use crate::support::clock::now;
 
 impl QueueState {
     /// Adds a znode for each entry, all in one transaction.

@@ -17,11 +17,11 @@ use super::state::QueueState;
 use super::{
     Deliveries, DeliveryBatches, IntoItem, ItemBatches, Items, QueueOptions, delivery, items,
 };
-use crate::core::arguments::{DURATION_MAX, invalid_argument};
-use crate::core::clock::{to_unix_ms, wall_clock_now};
-use crate::core::stale_reads::is_stale_method;
 use crate::error::Result;
 use crate::layout::Rank;
+use crate::support::arguments::{DURATION_MAX, invalid_argument};
+use crate::support::clock::{to_unix_ms, wall_clock_now};
+use crate::support::stale_reads::is_stale_method;
 
 /// Declares a queue with its constructors and its functions for consumers.
 macro_rules! queue {

@@ -10,13 +10,13 @@ use zk_proto::path::parent_of;
 
 use super::QueueOptions;
 use super::unclaimed_items::FailedItems;
-use crate::core::arguments::invalid_argument;
-use crate::core::attempts::{Attempt, RetryExt, in_session, repeat, with_timeout};
-use crate::core::held_nodes::HeldNodes;
-use crate::core::lock_options::LockOptions;
-use crate::core::lock_queue::LockQueue;
 use crate::error::{Result, is_write_conflict};
+use crate::guard::held_nodes::HeldNodes;
 use crate::layout::{LockKind, QueueFormat, child_path};
+use crate::lock::lock_queue::LockQueue;
+use crate::lock::options::LockOptions;
+use crate::support::arguments::invalid_argument;
+use crate::support::attempts::{Attempt, RetryExt, in_session, repeat, with_timeout};
 
 /// The state that a queue shares with its clones and its consumers.
 #[derive(Debug)]

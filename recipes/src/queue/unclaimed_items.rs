@@ -21,12 +21,12 @@ use zk_client::{ErrorKind, Handle, WatchEvent, WatchItem, WatchStream};
 use zk_proto::path::parent_of;
 
 use super::state::QueueState;
-use crate::core::arguments::DURATION_MAX;
-use crate::core::attempts::{RetryExt, wait_for_event};
-use crate::core::clock::{now, to_unix_ms, wall_clock_now};
 use crate::error::{Error, Result, is_write_conflict};
 use crate::layout::{ItemKey, QueueFormat, Rank};
 use crate::simulation::rng;
+use crate::support::arguments::DURATION_MAX;
+use crate::support::attempts::{RetryExt, wait_for_event};
+use crate::support::clock::{now, to_unix_ms, wall_clock_now};
 
 /// Consumers that compete choose among at most this number of items, or of batches.
 const CANDIDATE_ITEMS_MAX: usize = 16;

@@ -27,9 +27,9 @@ use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use super::assignment::rendezvous_score;
-use crate::core::clock::now;
-use crate::core::keep_alive::KeepAliveNode;
-use crate::core::znode_cache::{Snapshot, ZnodeCache};
+use crate::cache::znode_cache::{Snapshot, ZnodeCache};
+use crate::group::keep_alive::KeepAliveNode;
+use crate::support::clock::now;
 
 /// After this number of failures, another member gets the work.
 pub(super) const FAILURES_BEFORE_HANDOVER: u32 = 3;

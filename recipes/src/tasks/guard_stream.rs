@@ -15,15 +15,15 @@ use tokio_util::task::AbortOnDropHandle;
 use zk_client::{ErrorKind, Handle};
 
 use super::declines::FailureCounter;
-use crate::core::attempts::TaskBackoff;
-use crate::core::clock::now;
-use crate::core::term::{RecallTermOnDrop, Term};
 use crate::error::{Error, LossReason, Result};
+use crate::guard::term::{RecallTermOnDrop, Term};
+use crate::support::attempts::TaskBackoff;
+use crate::support::clock::now;
 
 /// Declares a stream of guards.
 macro_rules! guard_stream {
     ($(#[$doc:meta])* $name:ident => $guard:ty) => {
-        crate::core::stream::named_stream! {
+        crate::support::stream::named_stream! {
             $(#[$doc])*
             ///
             /// Work that you drop returns after a pause, which grows from 50 ms to 10 s. After

@@ -26,20 +26,20 @@ use tracing::warn;
 use zk_client::ops::AclRule;
 use zk_client::{CodecError, ErrorKind, Handle, Node, Parents, SessionRef};
 
-use crate::core::arguments::{check_duration, check_path, invalid_argument};
-use crate::core::attempts::{
+use crate::error::{Error, LossReason, Result, is_write_conflict};
+use crate::guard::Guard;
+use crate::guard::term::{FixedDeadline, NodeTerm, Term};
+use crate::layout::json::set_fields;
+use crate::layout::{LEASE_HOLDER, Layout, LockKind, child_path};
+use crate::lock::lock_queue::LockQueue;
+use crate::lock::options::LockOptions;
+use crate::support::arguments::{check_duration, check_path, invalid_argument};
+use crate::support::attempts::{
     Attempt, RetryExt, TaskBackoff, in_session, repeat, until_session_ends, wait_for_event,
     while_connected,
 };
-use crate::core::clock::wall_clock_now;
-use crate::core::guard::Guard;
-use crate::core::lock_options::LockOptions;
-use crate::core::lock_queue::LockQueue;
-use crate::core::options::options;
-use crate::core::term::{FixedDeadline, NodeTerm, Term};
-use crate::error::{Error, LossReason, Result, is_write_conflict};
-use crate::layout::json::set_fields;
-use crate::layout::{LEASE_HOLDER, Layout, LockKind, child_path};
+use crate::support::clock::wall_clock_now;
+use crate::support::options::options;
 
 /// The version of the record's format.
 const RECORD_VERSION: u32 = 1;

@@ -19,8 +19,8 @@ pub use pool::{TaskPool, TaskStatus, Tasks};
 pub use task::{Standby, Task, TaskGuard};
 pub use two_phase_commit::{CommitOptions, Decision, Proposal, Proposals, TwoPhaseCommit};
 
-use crate::core::lock_options::LockOptions;
-use crate::core::options::options;
+use crate::lock::options::LockOptions;
+use crate::support::options::options;
 
 options! {
     /// Options of a [`Partitioner`] or [`TaskPool`]. All members must use the same options.

@@ -26,12 +26,12 @@ use super::assignment::{assign_evenly, assign_round_robin};
 use super::declines::FailureCounter;
 use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
 use super::worker_group::WorkerGroup;
-use crate::core::arguments::{check_name, check_path};
-use crate::core::guard::guard;
-use crate::core::lock_queue::LockQueue;
 use crate::error::{Error, Result};
+use crate::guard::guard;
 use crate::layout::{Layout, LockKind, child_path};
+use crate::lock::lock_queue::LockQueue;
 use crate::resource::Resource;
+use crate::support::arguments::{check_name, check_path};
 
 /// Divides a set of items, such as queues or the partitions of a stream, among all live members.
 /// Each item belongs to one member at a time, and the numbers of items of two members differ by at

@@ -24,15 +24,15 @@ use super::WorkOptions;
 use super::guard_stream::{guard_stream, spawn_member};
 use super::pool_member::PoolMember;
 use super::task::{Task, TaskGuard, TaskPaths};
-use crate::core::arguments::{check_name, check_path};
-use crate::core::attempts::RetryExt;
-use crate::core::lock_queue::LockQueue;
-use crate::core::removal::delete_unless_newer;
-use crate::core::stale_reads::is_stale_method;
 use crate::error::{Error, Result, is_applied, is_write_conflict};
 use crate::layout::json::set_fields;
 use crate::layout::{child_path, is_reserved_name};
+use crate::lock::lock_queue::LockQueue;
 use crate::resource::Resource;
+use crate::support::arguments::{check_name, check_path};
+use crate::support::attempts::RetryExt;
+use crate::support::removal::delete_unless_newer;
+use crate::support::stale_reads::is_stale_method;
 
 /// Number of tasks that [`TaskPool::status`] reads at the same time.
 const CONCURRENT_READS_MAX: usize = 32;

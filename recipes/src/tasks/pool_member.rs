@@ -29,12 +29,12 @@ use super::declines::Declines;
 use super::guard_stream::{GuardSender, Member};
 use super::task::{Standby, Task, TaskGuard, TaskPaths};
 use super::worker_group::WorkerGroup;
-use crate::core::arguments::check_path;
-use crate::core::attempts::RetryExt;
-use crate::core::lock_queue::{LockQueue, wait_for_children};
-use crate::core::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
+use crate::cache::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
 use crate::error::{Error, LossReason, Result};
 use crate::layout::LockKind;
+use crate::lock::lock_queue::{LockQueue, wait_for_children};
+use crate::support::arguments::check_path;
+use crate::support::attempts::RetryExt;
 
 /// A task for which a member is responsible, either as its worker or on standby.
 #[derive(Debug, Clone, PartialEq)]

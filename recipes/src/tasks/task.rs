@@ -11,11 +11,11 @@ use tracing::warn;
 use zk_client::{Handle, IntoData, Stat, Txn};
 use zk_proto::path::parent_of;
 
-use crate::core::attempts::{Attempt, RetryExt, repeat};
-use crate::core::guard::guard;
-use crate::core::held_nodes::HeldNodes;
-use crate::core::term::Term;
 use crate::error::{Error, LossReason, Result, is_write_conflict};
+use crate::guard::guard;
+use crate::guard::held_nodes::HeldNodes;
+use crate::guard::term::Term;
+use crate::support::attempts::{Attempt, RetryExt, repeat};
 
 /// Determines which members of a [`TaskPool`](crate::TaskPool) stand by for a task, so that they
 /// can take it over.

@@ -37,22 +37,22 @@ use zk_client::{ErrorKind, Handle, Node};
 
 use super::declines::FAILURES_BEFORE_HANDOVER;
 use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
-use crate::core::arguments::{
-    DURATION_MAX, check_duration, check_name, check_path, invalid_argument,
-};
-use crate::core::attempts::RetryExt;
-use crate::core::clock::now;
-use crate::core::held_nodes::HeldNodes;
-use crate::core::lock_options::LockOptions;
-use crate::core::lock_queue::LockQueue;
-use crate::core::options::options;
-use crate::core::term::{RecallTermOnDrop, Term};
-use crate::core::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
+use crate::cache::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
 use crate::error::{Error, LossReason, Result, is_write_conflict};
+use crate::guard::held_nodes::HeldNodes;
+use crate::guard::term::{RecallTermOnDrop, Term};
 use crate::layout::json::set_fields;
 use crate::layout::{LockKind, child_path};
+use crate::lock::lock_queue::LockQueue;
+use crate::lock::options::LockOptions;
 use crate::resource::Resource;
 use crate::simulation::rng;
+use crate::support::arguments::{
+    DURATION_MAX, check_duration, check_name, check_path, invalid_argument,
+};
+use crate::support::attempts::RetryExt;
+use crate::support::clock::now;
+use crate::support::options::options;
 
 const VOTE_YES: &[u8] = b"yes";
 const VOTE_NO: &[u8] = b"no";

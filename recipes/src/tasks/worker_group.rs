@@ -12,12 +12,12 @@ use zk_client::Handle;
 
 use super::WorkOptions;
 use super::declines::{Declines, FailureCounter, WAITING_DECLINES_MAX, publish_declines};
-use crate::core::arguments::{check_duration, check_name};
-use crate::core::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
-use crate::core::znode_cache::{CacheOptions, CacheScope, ZnodeCache};
+use crate::cache::znode_cache::{CacheOptions, CacheScope, ZnodeCache};
 use crate::error::Result;
+use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
 use crate::layout::{Layout, child_path};
 use crate::simulation::rng;
+use crate::support::arguments::{check_duration, check_name};
 
 /// One member and its copy of the list of members.
 #[derive(Debug, Clone)]

@@ -12,11 +12,11 @@ use bytes::Bytes;
 use zk_client::ops::ValueNode;
 use zk_client::{BigEndian, Codec, ErrorKind, Handle, Json, Node};
 
-use crate::core::arguments::invalid_argument;
-use crate::core::attempts::RetryExt;
-use crate::core::options::options;
-use crate::core::stale_reads::{is_stale_method, sync_unless_read_only};
 use crate::error::Result;
+use crate::support::arguments::invalid_argument;
+use crate::support::attempts::RetryExt;
+use crate::support::options::options;
+use crate::support::stale_reads::{is_stale_method, sync_unless_read_only};
 
 /// A value that many clients change. Each change applies to the newest value, so no change is lost.
 /// Each change is applied exactly once, even if its reply is lost.

@@ -12,9 +12,9 @@ use tokio::sync::Mutex;
 use zk_client::Handle;
 
 use super::AtomicLong;
-use crate::core::arguments::invalid_argument;
-use crate::core::options::options;
 use crate::error::Result;
+use crate::support::arguments::invalid_argument;
+use crate::support::options::options;
 
 options! {
     /// Options of an [`IdAllocator`].

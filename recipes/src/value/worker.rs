@@ -11,14 +11,14 @@ use std::time::Duration;
 use rand::seq::IteratorRandom;
 use zk_client::{ErrorKind, Handle, Parents, SessionRef};
 
-use crate::core::attempts::{in_session, while_connected, with_timeout};
-use crate::core::guard::guard;
-use crate::core::held_nodes::HeldNodes;
-use crate::core::lock_queue::{list_children, wait_for_children};
 use crate::error::Result;
+use crate::guard::guard;
+use crate::guard::held_nodes::HeldNodes;
 use crate::layout::child_path;
+use crate::lock::lock_queue::{list_children, wait_for_children};
 use crate::resource::Resource;
 use crate::simulation::rng;
+use crate::support::attempts::{in_session, while_connected, with_timeout};
 
 /// Leases numbers from 0 to 1023 to clients. They are useful for ids that contain a worker number,
 /// such as Snowflake ids. Two clients never have the same number at the same time.

@@ -3,8 +3,8 @@
 
 use zk_client::{ErrorKind, Handle, Zxid};
 
-use crate::core::attempts::{Attempt, RetryExt, repeat};
 use crate::error::Result;
+use crate::support::attempts::{Attempt, RetryExt, repeat};
 
 /// Deletes the znode that is at this path now, if there is one.
 pub(crate) async fn delete_if_exists(zk: &Handle, path: &str) -> Result<()> {

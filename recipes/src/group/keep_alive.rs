@@ -24,12 +24,12 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 use zk_client::{ErrorKind, Handle, OwnedNode, Parents, SessionId, SessionRef, Stat, Zxid};
 
-use crate::core::arguments::check_deletable_path;
-use crate::core::attempts::{RetryExt, TaskBackoff, wait_for_event};
-use crate::core::held_nodes::delete_owned_node;
-use crate::core::removal::delete_unless_newer;
 use crate::error::{Error, Result};
+use crate::guard::held_nodes::delete_owned_node;
 use crate::layout::is_same_registration;
+use crate::support::arguments::check_deletable_path;
+use crate::support::attempts::{RetryExt, TaskBackoff, wait_for_event};
+use crate::support::removal::delete_unless_newer;
 
 /// How to treat a znode of another client at the same path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

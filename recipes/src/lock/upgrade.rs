@@ -4,10 +4,10 @@
 //! the queue, which stops later readers. When the other readers have left, it creates a writer's
 //! znode at its own position.
 
-use crate::core::held_nodes::HeldNodes;
-use crate::core::lock_queue::{LockQueue, list_children, sort_contenders, wait_for_removal};
 use crate::error::Result;
+use crate::guard::held_nodes::HeldNodes;
 use crate::layout::{Access, LockKind, child_path};
+use crate::lock::lock_queue::{LockQueue, list_children, sort_contenders, wait_for_removal};
 
 impl LockQueue {
     /// Upgrades a reader to a writer. Returns the writer's znode, or `None` if `reader` already

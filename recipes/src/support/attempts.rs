@@ -16,9 +16,9 @@ use tokio::time::Instant;
 use tracing::warn;
 use zk_client::{ErrorKind, Handle, Outcome, Retry, RetryPolicy, SessionRef, State};
 
-use crate::core::clock::now;
 use crate::error::{Error, Result};
 use crate::simulation::acl_poll_interval;
+use crate::support::clock::now;
 
 /// The two retry policies of the recipes. Every recipe recovers from a lost reply.
 pub(crate) trait RetryExt {

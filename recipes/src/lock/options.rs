@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use zk_client::{Acl, Handle, Parents};
 
-use crate::core::term::LossPolicy;
+use crate::guard::term::LossPolicy;
 use crate::layout::Layout;
 
 /// Options of locks and elections. All clients of one lock must use the same layout.

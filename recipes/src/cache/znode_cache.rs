@@ -1,6 +1,6 @@
 //! A copy of a znode, its children or its tree, as its readers see it.
 //!
-//! A [task](super::cache_updater) publishes immutable snapshots. A reader gets its changes by
+//! A [task](super::updater) publishes immutable snapshots. A reader gets its changes by
 //! comparing the newest snapshot with the last one that it has seen. So the cache needs no queue
 //! for its readers, and a slow reader delays no other reader.
 
@@ -11,14 +11,14 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tokio::task::coop::consume_budget;
 use zk_client::{Handle, Zxid};
 
-use crate::core::cache_index::SharedIndex;
-use crate::core::cache_updater::{CacheSpec, update_cache};
-use crate::core::local_copy::LocalCopy;
-pub use crate::core::node_map::Change;
-use crate::core::node_map::{CachedNode, NodeMap};
-use crate::core::options::options;
-use crate::core::stream::named_stream;
+use crate::cache::index::SharedIndex;
+use crate::cache::local_copy::LocalCopy;
+pub use crate::cache::node_map::Change;
+use crate::cache::node_map::{CachedNode, NodeMap};
+use crate::cache::updater::{CacheSpec, update_cache};
 use crate::error::Result;
+use crate::support::options::options;
+use crate::support::stream::named_stream;
 
 /// Which znodes to copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -29,12 +29,12 @@ use zk_client::ops::TxnOp;
 use zk_client::{ErrorKind, Outcome, SessionRef, Txn, TxnResult};
 use zk_proto::path::parent_of;
 
-use crate::core::attempts::RetryExt;
-use crate::core::clock::{now, wall_clock_now};
-use crate::core::lock_metrics;
 use crate::error::{Error, LossReason, Lost, Result};
 use crate::fencing_token::FencingToken;
+use crate::guard::lock_metrics;
 use crate::resource::Resource;
+use crate::support::attempts::RetryExt;
+use crate::support::clock::{now, wall_clock_now};
 
 /// Determines when a holder without a connection has lost the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]

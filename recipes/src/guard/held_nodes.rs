@@ -12,13 +12,13 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, debug_span};
 use zk_client::{Lease, OwnedNode, SessionRef, Txn, WatchEvent};
 
-use crate::core::attempts::{RetryExt, wait_for_disconnect, wait_for_event};
-use crate::core::lock_metrics::HoldTimer;
-use crate::core::term::{EndTermOnDrop, LossPolicy, NodeTerm, Term};
 use crate::error::{LossReason, Result};
 use crate::fencing_token::FencingToken;
+use crate::guard::lock_metrics::HoldTimer;
+use crate::guard::term::{EndTermOnDrop, LossPolicy, NodeTerm, Term};
 use crate::layout::Contender;
 use crate::resource::Resource;
+use crate::support::attempts::{RetryExt, wait_for_disconnect, wait_for_event};
 
 /// How long the client waits before it watches a holder's znode. Most locks are released earlier,
 /// and the client then saves two requests and a timer.

@@ -28,17 +28,17 @@ use tracing::{Instrument, Span, debug_span, warn};
 use zk_client::ops::{Create, CreateOwned, PageNames, Pending};
 use zk_client::{ErrorKind, Handle, Lease, Node, OwnedNode, Txn, Zxid};
 
-use crate::core::arguments::check_path;
-use crate::core::attempts::{
-    Attempt, RetryExt, in_session, repeat, wait_for_event, while_connected,
-};
-use crate::core::clock::now;
-use crate::core::held_nodes::{HeldNodes, delete_owned_node};
-use crate::core::lock_options::LockOptions;
 use crate::error::{Error, Result};
 use crate::fencing_token::FencingToken;
+use crate::guard::held_nodes::{HeldNodes, delete_owned_node};
 use crate::layout::{Contender, ContenderQueue, LockKind, Position, child_path, is_reserved_name};
+use crate::lock::options::LockOptions;
 use crate::resource::Resource;
+use crate::support::arguments::check_path;
+use crate::support::attempts::{
+    Attempt, RetryExt, in_session, repeat, wait_for_event, while_connected,
+};
+use crate::support::clock::now;
 
 /// A client that holds a lock, leads an election, or waits.
 ///

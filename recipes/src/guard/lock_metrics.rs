@@ -1,14 +1,14 @@
 //! Metrics through the crate `metrics`. They exist only with the feature `metrics`. Without it,
 //! these functions do nothing.
 
-use crate::core::held_nodes::HeldNodes;
 use crate::error::Result;
+use crate::guard::held_nodes::HeldNodes;
 
 #[cfg(feature = "metrics")]
 mod recorder {
     use tokio::time::Instant;
 
-    use crate::core::clock::now;
+    use crate::support::clock::now;
 
     /// Measures how long a client waits for a lock.
     pub(super) struct WaitTimer(Instant);

@@ -34,17 +34,17 @@ use zk_client::ops::Child;
 use zk_client::{ErrorKind, Handle, Node, RetryPolicy, WatchEvent, Zxid};
 use zk_proto::path::parent_of;
 
-use crate::core::arguments::check_path;
-use crate::core::attempts::TaskBackoff;
-use crate::core::cache_index::{SharedIndex, update_index};
-use crate::core::child_listing::{ChildListing, ChildReader};
-use crate::core::clock::now;
-use crate::core::local_copy::{CopyState, CopyStatus, is_connected};
-use crate::core::node_map::{CachedNode, NodeMap, is_in_subtree};
-use crate::core::znode_cache::{CacheScope, Snapshot};
+use crate::cache::child_listing::{ChildListing, ChildReader};
+use crate::cache::index::{SharedIndex, update_index};
+use crate::cache::local_copy::{CopyState, CopyStatus, is_connected};
+use crate::cache::node_map::{CachedNode, NodeMap, is_in_subtree};
+use crate::cache::znode_cache::{CacheScope, Snapshot};
 use crate::error::{Error, Result};
 use crate::layout::{child_path, is_reserved_name};
 use crate::simulation::acl_poll_interval;
+use crate::support::arguments::check_path;
+use crate::support::attempts::TaskBackoff;
+use crate::support::clock::now;
 
 /// Number of reads that are in flight at the same time.
 const CONCURRENT_READS_MAX: usize = 512;

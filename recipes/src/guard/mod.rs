@@ -1,12 +1,16 @@
 //! Guards. A user who gets a lock or something similar holds it by a guard.
 
+pub(crate) mod held_nodes;
+pub(crate) mod lock_metrics;
+pub(crate) mod term;
+
 use std::ops::Deref;
 
 use futures::future::BoxFuture;
 use sync_wrapper::SyncWrapper;
 
-use crate::core::term::Term;
 use crate::error::Result;
+use crate::guard::term::Term;
 
 /// A value by which a client holds something: a lock, a leadership, a permit, a task or an item of
 /// a queue. Only generic code needs this trait, because each guard has a method of its own.
@@ -77,7 +81,7 @@ impl Guard for AnyGuard {
     }
 }
 
-/// Declares a guard that contains a [`HeldNodes`](crate::core::held_nodes::HeldNodes) and
+/// Declares a guard that contains a [`HeldNodes`](crate::guard::held_nodes::HeldNodes) and
 /// optionally another value.
 macro_rules! guard {
     ($(#[$doc:meta])* $name:ident($($other:ty)?)) => {
@@ -87,7 +91,7 @@ macro_rules! guard {
         /// lost. A guard is not `Clone`, but you can share it in an `Arc`.
         #[derive(Debug)]
         #[must_use = "dropping the guard releases it"]
-        pub struct $name(pub(super) crate::core::held_nodes::HeldNodes $(, $other)?);
+        pub struct $name(pub(super) crate::guard::held_nodes::HeldNodes $(, $other)?);
 
         impl std::ops::Deref for $name {
             type Target = crate::Term;

@@ -47,7 +47,7 @@ macro_rules! is_stale_method {
         /// present connection, so call it directly after the read.
         #[must_use]
         pub fn is_stale(&self) -> bool {
-            crate::core::stale_reads::is_stale(&self.$($field)+)
+            crate::support::stale_reads::is_stale(&self.$($field)+)
         }
     };
 }

@@ -1,0 +1,9 @@
+//! The helpers that all families of recipes share. They depend on no recipe.
+
+pub(crate) mod arguments;
+pub(crate) mod attempts;
+pub(crate) mod clock;
+pub(crate) mod options;
+pub(crate) mod removal;
+pub(crate) mod stale_reads;
+pub(crate) mod stream;
