@@ -23,7 +23,7 @@ use crate::common::secured::{
     ADMIN_LINES, SASL_LINES, TLS_LINES, exchange, golden, http_get, parse_config, tls,
 };
 use crate::common::{
-    WAIT_MAX, assert_contains, connect_request, send_four_letter_word, wait_until,
+    WAIT_MAX, assert_contains, connect_request, send_four_letter_word, wait_for_status, wait_until,
 };
 
 async fn try_start(lines: &str) -> Result<(TempDir, RunningServer), ServerError> {
@@ -574,6 +574,9 @@ async fn quorum_sasl_refuses_attackers_and_the_users_of_the_client_port() {
             config.sasl.own_login = Some(ClientLogin::digest_md5("client", "client-password"));
         }
         ensemble.member(id).start().await.unwrap();
+    }
+    for id in [1, 2] {
+        wait_for_status(&ensemble[id], |status| status.is_serving).await;
     }
     ensemble
         .client()

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -52,6 +53,8 @@ impl EnsembleBuilder {
         let mut config = test_config(Path::new(""));
         config.quorum.init_limit = 200;
         config.quorum.sync_limit = 200;
+        // With zero, members wait `syncLimit` for a peer. So a busy machine causes no election.
+        config.quorum.failover_timeout = Duration::ZERO;
         Self {
             servers,
             observers: 0,

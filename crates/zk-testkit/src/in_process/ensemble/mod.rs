@@ -34,8 +34,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Servers in the test process, with the settings of a [`TestServer`](crate::TestServer). Their
 /// ids start at 1. A member that is paused or disconnected for 2 s loses its links to the other
-/// members. A member that is only slow has 10 s to answer them. Dropping the ensemble kills the
-/// members and deletes their data.
+/// members. A member that is only slow has 10 s to answer them, because `failover.timeoutMs` is 0.
+/// Dropping the ensemble kills the members and deletes their data.
 ///
 /// All connections pass through relays in the runtime that has started the ensemble. Each member
 /// knows other addresses for its peers, so `reconfig` does not work.
