@@ -56,6 +56,7 @@ check_sbom() {
 
 check_crates() {
     install_debian_packages iproute2 jq
+    install_kerberos_headers
     install_conda_packages lychee=0.23
     .ci/check-packages
 }
