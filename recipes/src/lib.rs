@@ -71,6 +71,8 @@
 //! deletions. The recipes poll only for changes of ACLs, which fire no watch. Every wait ends when
 //! the client or its session ends.
 
+#[doc(hidden)]
+pub mod __private;
 pub mod barrier;
 pub mod cache;
 pub mod config;
@@ -105,6 +107,7 @@ pub use fencing_token::FencingToken;
 pub use group::{Fleet, Group, PersistentNode, TtlNode};
 pub use guard::term::{LossPolicy, Term};
 pub use guard::{AnyGuard, Guard};
+pub use layout::Layout;
 pub use lock::options::LockOptions;
 pub use lock::{MultiLock, Mutex, RwLock, Semaphore};
 pub use queue::{DelayQueue, PriorityQueue, Queue};
@@ -113,5 +116,3 @@ pub use tasks::{Partitioner, TaskPool, TimeLease, TwoPhaseCommit};
 pub use value::{
     AtomicInteger, AtomicLong, AtomicValue, IdAllocator, SharedCount, SharedValue, WorkerIds,
 };
-#[doc(inline)]
-pub use zk_client::layout::Layout;

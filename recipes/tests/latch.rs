@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::Instant;
 use zk_client::SessionEnd;
-use zk_client::layout::Contender;
+use zk_recipes::__private::Contender;
 use zk_recipes::election::{Leaders, Role, Roles};
 use zk_recipes::lock::Participant;
 use zk_recipes::{

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::time::Instant;
-use zk_client::layout::{Contender, Family, Layout, LockKind};
 use zk_client::{ErrorKind, OwnedNode, Parents, SessionEnd};
+use zk_recipes::__private::{Contender, Family, LockKind};
+use zk_recipes::Layout;
 use zk_recipes::election::LeaderGuard;
 use zk_recipes::lock::MutexGuard;
 use zk_recipes::{Error, LockOptions, LossPolicy, LossReason, Mutex, RwLock, Term};

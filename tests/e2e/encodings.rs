@@ -115,7 +115,7 @@ impl ZnodeDump {
         self.lines.push(state.to_owned());
         for path in self.server.node_paths().await.unwrap() {
             let is_inside = format!("{path}/").starts_with(&format!("{root}/"));
-            if !is_inside || path.contains(zk_client::layout::MARKER_DIRECTORY) {
+            if !is_inside || path.contains(zk_client::__private::MARKER_DIRECTORY) {
                 continue;
             }
             let node = self.zk.get(&*path).await.unwrap();

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use zk_proto::Acl;
 
-use crate::layout::MARKER_DIRECTORY;
 use crate::net::connect_string::ConnectString;
 use crate::net::dial::Dialer;
+use crate::ops::marker::MARKER_DIRECTORY;
 use crate::runtimes::BackgroundRuntimes;
 use crate::session::token::SessionToken;
 

@@ -345,15 +345,6 @@ impl Error {
         self
     }
 
-    /// Corrects [`txn_index`](Self::txn_index) for a caller who does not know that `count`
-    /// operations were [prepended](crate::Txn::prepend_op) to its transaction.
-    #[must_use]
-    #[doc(hidden)]
-    pub fn without_first_ops(mut self, count: usize) -> Self {
-        self.0.txn_index = self.0.txn_index.and_then(|index| index.checked_sub(count));
-        self
-    }
-
     /// Changes the path in the error.
     pub(crate) fn map_path(mut self, change: impl FnOnce(String) -> String) -> Self {
         self.0.path = self.0.path.take().map(change);
@@ -379,11 +370,21 @@ impl Error {
         self.0.path = Some(path);
         self.with_outcome(outcome)
     }
+}
+
+#[doc(hidden)]
+impl Error {
+    /// Corrects [`txn_index`](Self::txn_index) for a caller who does not know that `count`
+    /// operations were [prepended](crate::Txn::prepend_op) to its transaction.
+    #[must_use]
+    pub fn without_first_ops(mut self, count: usize) -> Self {
+        self.0.txn_index = self.0.txn_index.and_then(|index| index.checked_sub(count));
+        self
+    }
 
     /// Replaces the [`outcome`](Self::outcome). An operation of several requests needs this if a
     /// request fails after an earlier one was applied.
     #[must_use]
-    #[doc(hidden)]
     pub fn with_outcome(mut self, outcome: Outcome) -> Self {
         self.0.outcome = outcome;
         self

@@ -84,6 +84,8 @@
 //   session              the protocol, as a state machine without I/O
 //   net                  names, addresses and connections
 
+#[doc(hidden)]
+pub mod __private;
 #[cfg(feature = "blocking")]
 mod blocking;
 mod codec;
@@ -92,8 +94,6 @@ mod config;
 mod driver;
 mod error;
 mod handle;
-#[doc(hidden)]
-pub mod layout;
 mod logged_warnings;
 mod metrics;
 mod net;
@@ -113,11 +113,11 @@ pub use error::{Error, ErrorKind, Outcome, Result};
 pub use handle::builder::ClientBuilder;
 pub use handle::lease::Lease;
 pub use handle::{Client, Handle, SessionRef};
-pub use net::connect_string::{ConnectString, ConnectStringError, HostPort};
+pub use net::connect_string::{ConnectStringError, HostPort};
 pub use net::resolve::Resolve;
 pub use net::transport::{Connect, Transport};
 pub use ops::owned::OwnedNode;
-pub use ops::retry::{Retry, RetryPolicy};
+pub use ops::retry::RetryPolicy;
 pub use ops::{Children, Created, Node, Parents, Txn, TxnResult};
 pub use session::token::SessionToken;
 pub use state::{CloseReport, SessionEnd, State};
@@ -140,6 +140,3 @@ pub use zk_tls::{StoreFile, TlsConfig, rustls};
 pub use zk_proto::{
     Acl, DecodeError, ErrorCode, Id, OpCode, PathError, Perms, SessionId, Stat, Zxid,
 };
-// The recipes check their arguments with it.
-#[doc(hidden)]
-pub use zk_proto::Path;

@@ -5,7 +5,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use clap::Args;
-use zk_client::{ClientConfig, ConnectString};
+use zk_client::__private::ConnectString;
+use zk_client::ClientConfig;
 
 use crate::client_config::ClientProperties;
 use crate::credentials::{parse_auth, read_logins};

@@ -19,8 +19,8 @@ use axum::extract::{Query, State};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use zk_client::layout::Contender;
 use zk_proto::path::split;
+use zk_recipes::__private::Contender;
 use zk_survey::{
     ClientConnection, ClientLoad, ReportedValues, ServerStatus, SessionPath, UnknownReason,
     parse_watch_count,

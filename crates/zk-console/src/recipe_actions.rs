@@ -4,8 +4,8 @@ use axum::Json;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::Value;
-use zk_client::layout::REVOKE_REQUEST;
 use zk_proto::path::{join, split};
+use zk_recipes::__private::REVOKE_REQUEST;
 use zk_recipes::ConfigStore;
 
 use crate::acl::read_acl_to_copy;

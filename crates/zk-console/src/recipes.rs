@@ -1,6 +1,6 @@
 //! Finds recipes by the names of the znodes that they create.
 //!
-//! The names are defined in `zk_client::layout`. Curator and kazoo use the same names.
+//! The module `layout` of the recipes defines the names. Curator and kazoo use the same ones.
 
 use axum::Json;
 use axum::extract::Query;
@@ -8,10 +8,11 @@ use futures::{FutureExt as _, StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::Instant;
-use zk_client::layout::{Access, ContenderQueue, Family, QueueFormat};
 use zk_client::{ErrorKind, Node, Result};
 use zk_proto::EphemeralOwner;
 use zk_proto::path::{join, split};
+use zk_recipes::__private::{Access, ContenderQueue, Family};
+use zk_recipes::queue::QueueFormat;
 
 use crate::browser_sessions::UserHandle;
 use crate::children::{ChildList, or_empty};

@@ -21,7 +21,7 @@
 
 use std::time::Duration;
 
-use zk_client::ops::AclRule;
+use zk_client::__private::AclRule;
 use zk_client::{ErrorKind, Handle, OwnedNode, WatchEvent, Zxid};
 
 use crate::error::{Error, Result};

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use tracing::warn;
-use zk_client::layout::KEEP_NODE;
+use zk_client::__private::KEEP_NODE;
 use zk_client::{ErrorKind, Handle};
 
 use crate::error::{Error, Result};

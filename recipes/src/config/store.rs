@@ -13,7 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use tracing::warn;
-use zk_client::ops::{AclRule, has_same_readers};
+use zk_client::__private::{AclRule, has_same_readers};
 use zk_client::{Codec, CodecError, Decoder, ErrorKind, Handle, Json, Node, Txn};
 
 use super::staged::StagedValue;

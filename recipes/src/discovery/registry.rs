@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::task::coop::consume_budget;
 use tracing::warn;
-use zk_client::ops::AclRule;
+use zk_client::__private::AclRule;
 use zk_client::{Codec, ErrorKind, Handle, Json};
 use zk_proto::path::parent_of;
 

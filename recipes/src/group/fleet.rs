@@ -21,7 +21,7 @@ use futures::{StreamExt, stream};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
-use zk_client::ops::{AclRule, ValueNode};
+use zk_client::__private::{AclRule, ValueNode};
 use zk_client::{ErrorKind, Handle, IntoData};
 
 use super::PersistentNode;

@@ -18,13 +18,13 @@ use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
+use crate::layout::REVOKE_REQUEST;
 use futures::future::{FutureExt, select_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Span, info};
-use zk_client::layout::REVOKE_REQUEST;
 use zk_client::ops::TxnOp;
 use zk_client::{ErrorKind, Outcome, SessionRef, Txn, TxnResult};
 use zk_proto::path::parent_of;

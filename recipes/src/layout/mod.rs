@@ -2,15 +2,23 @@
 //!
 //! This module contains only pure functions. Other modules decide which znodes to create and when.
 
+mod contender;
 mod instance;
+mod item;
 pub(crate) mod json;
 
+pub(crate) use contender::LEASE_HOLDER;
+pub use contender::{Access, Contender, ContenderQueue, Family, Layout, LockKind, Position};
 pub(crate) use instance::is_same_registration;
 pub use instance::{ServiceInstance, ServiceType, UriPart, UriSpec};
-pub(crate) use zk_client::layout::LEASE_HOLDER;
-pub(crate) use zk_client::layout::{
-    Access, Contender, ContenderQueue, ItemKey, Layout, LockKind, Position, QueueFormat, Rank,
-};
+pub use item::{ItemKey, QueueFormat, Rank};
+
+/// Precedes the label of a client that waits for several permits of a semaphore.
+pub(crate) const MANY_PERMITS_PREFIX: &str = "many-";
+
+/// Another client writes this data to the holder's znode to request a release. Curator's `Revoker`
+/// uses the same data.
+pub const REVOKE_REQUEST: &[u8] = b"__REVOKE__";
 
 /// Returns the path of a child. The directory comes from the user, and may end with a slash.
 pub(crate) fn child_path(directory: &str, name: &str) -> String {

@@ -25,7 +25,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use tracing::{Instrument, Span, debug_span, warn};
-use zk_client::ops::{Create, CreateOwned, PageNames, Pending};
+use zk_client::__private::PageNames;
+use zk_client::ops::{Create, CreateOwned, Pending};
 use zk_client::{ErrorKind, Handle, Lease, Node, OwnedNode, Txn, Zxid};
 
 use crate::error::{Error, Result};
@@ -189,10 +190,7 @@ impl LockQueue {
     pub(crate) async fn revoke_holders(&self, participants: Vec<Participant>) -> Result<()> {
         let zk = self.zk.until_answered();
         for holder in participants.iter().filter(|client| client.is_holder) {
-            match zk
-                .set(&holder.path, zk_client::layout::REVOKE_REQUEST)
-                .await
-            {
+            match zk.set(&holder.path, crate::layout::REVOKE_REQUEST).await {
                 Err(error) if error.kind() != ErrorKind::NoNode => return Err(error.into()),
                 _ => {}
             }

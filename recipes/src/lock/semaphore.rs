@@ -17,11 +17,11 @@
 
 use std::time::Duration;
 
+use crate::layout::MANY_PERMITS_PREFIX;
 use futures::future::{join, select_all, try_join_all};
 use serde::{Deserialize, Serialize};
 use tracing::Instrument;
-use zk_client::layout::MANY_PERMITS_PREFIX;
-use zk_client::ops::AclRule;
+use zk_client::__private::AclRule;
 use zk_client::{Handle, OneShot, OwnedNode, Zxid};
 
 use crate::error::{Error, Result};

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use rand::RngExt;
 use tracing::warn;
-use zk_client::ops::AclRule;
+use zk_client::__private::AclRule;
 use zk_client::{Acl, ErrorKind, Handle, Node};
 
 use super::item_node::{ExpectedNode, commit_if_present, item_txn};

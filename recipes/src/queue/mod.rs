@@ -32,8 +32,8 @@ pub use delivery::{Deliveries, Delivery, DeliveryBatches};
 pub use into_item::IntoItem;
 pub use items::{ItemBatches, Items};
 pub use queues::{DelayQueue, PriorityQueue, Queue};
-#[doc(inline)]
-pub use zk_client::layout::QueueFormat;
+
+pub use crate::layout::QueueFormat;
 
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use tracing::debug;
-use zk_client::ops::AclRule;
+use zk_client::__private::AclRule;
 use zk_client::{ErrorKind, Handle, Node, Outcome};
 use zk_proto::path::parent_of;
 

@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::time::Duration;
 
-use zk_client::Path;
+use zk_proto::Path;
 
 use crate::error::{Error, Result};
 use crate::layout::is_reserved_name;

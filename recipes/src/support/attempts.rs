@@ -14,7 +14,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::Instant;
 use tracing::warn;
-use zk_client::{ErrorKind, Handle, Outcome, Retry, RetryPolicy, SessionRef, State};
+use zk_client::__private::Retry;
+use zk_client::{ErrorKind, Handle, Outcome, RetryPolicy, SessionRef, State};
 
 use crate::error::{Error, Result};
 use crate::simulation::acl_poll_interval;

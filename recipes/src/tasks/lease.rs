@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
-use zk_client::ops::AclRule;
+use zk_client::__private::AclRule;
 use zk_client::{CodecError, ErrorKind, Handle, Node, Parents, SessionRef};
 
 use crate::error::{Error, LossReason, Result, is_write_conflict};

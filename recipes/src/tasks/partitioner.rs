@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 use tokio::task::coop::consume_budget;
 use tokio_util::task::AbortOnDropHandle;
+use zk_client::__private::AclRule;
 use zk_client::Handle;
-use zk_client::ops::AclRule;
 
 use super::WorkOptions;
 use super::assignment::{assign_evenly, assign_round_robin};

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use tracing::warn;
-use zk_client::ops::AclRule;
+use zk_client::__private::AclRule;
 use zk_client::{ErrorKind, Handle, Node, Txn, TxnResult};
 
 use super::WorkOptions;

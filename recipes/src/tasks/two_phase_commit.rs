@@ -32,7 +32,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::warn;
-use zk_client::ops::AclRule;
+use zk_client::__private::AclRule;
 use zk_client::{ErrorKind, Handle, Node};
 
 use super::declines::FAILURES_BEFORE_HANDOVER;

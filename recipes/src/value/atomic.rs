@@ -9,7 +9,7 @@ use std::marker::PhantomData;
 use std::ops::Range;
 
 use bytes::Bytes;
-use zk_client::ops::ValueNode;
+use zk_client::__private::ValueNode;
 use zk_client::{BigEndian, Codec, ErrorKind, Handle, Json, Node};
 
 use crate::error::Result;

@@ -261,17 +261,6 @@ impl ClientBuilder {
         self
     }
 
-    /// Creates the client's random numbers from a seed, so that a simulation or a test can repeat a
-    /// run. They determine the first server, the waits between attempts, and the unique part of
-    /// [protected](crate::ops::Create::protected) names. Two clients of one ensemble must not have
-    /// the same seed, because they would choose the same names. By default, the system provides the
-    /// seed.
-    #[doc(hidden)]
-    pub fn random_seed(mut self, seed: u64) -> Self {
-        self.random = RandomSource::from_seed(seed);
-        self
-    }
-
     /// Connects to the ensemble and returns when a session is open.
     ///
     /// # Errors
@@ -369,6 +358,19 @@ impl ClientBuilder {
                 .runtimes
                 .unwrap_or_else(|| BackgroundRuntimes::shared().clone()),
         })
+    }
+}
+
+#[doc(hidden)]
+impl ClientBuilder {
+    /// Creates the client's random numbers from a seed, so that a simulation or a test can repeat a
+    /// run. They determine the first server, the waits between attempts, and the unique part of
+    /// [protected](crate::ops::Create::protected) names. Two clients of one ensemble must not have
+    /// the same seed, because they would choose the same names. By default, the system provides the
+    /// seed.
+    pub fn random_seed(mut self, seed: u64) -> Self {
+        self.random = RandomSource::from_seed(seed);
+        self
     }
 }
 

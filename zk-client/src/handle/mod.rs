@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 use zk_proto::{Acl, OpCode, Path, PathError, SessionId};
 
 use crate::codec::IntoData;
@@ -27,8 +26,8 @@ use crate::driver::state_stream::{StateChange, StateStream};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::builder::ClientBuilder;
 use crate::handle::lease::Lease;
+use crate::handle::recipe_support::RecipeSettings;
 use crate::logged_warnings::LoggedWarnings;
-use crate::ops::AclRule;
 use crate::ops::directory_forecast::DirectoryForecast;
 use crate::ops::listing::SharedListings;
 use crate::ops::retry::RetryPolicy;
@@ -103,12 +102,7 @@ struct HandleInner {
     timeout: Option<Duration>,
     /// How requests are repeated after temporary errors. `None` if they are not.
     retry_policy: Option<RetryPolicy>,
-    /// See [`Handle::with_recovery`].
-    has_recovery: bool,
-    /// An absolute path; see [`Handle::for_recipe`].
-    acl_source: Option<(Arc<str>, AclRule)>,
-    /// An absolute path; see [`Handle::with_markers_down_to`].
-    deepest_marker_parent: Option<Arc<str>>,
+    recipe: RecipeSettings,
 }
 
 impl Handle {
@@ -196,13 +190,6 @@ impl Handle {
             Some(rest) if rest.starts_with('/') => rest.to_owned(),
             Some(_) | None => path,
         }
-    }
-
-    /// Returns this handle with the whole tree as its root.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn without_chroot(&self) -> Self {
-        self.clone_with(|inner| inner.chroot = None)
     }
 
     /// Whether an absolute path is this handle's root or below it.
@@ -444,9 +431,7 @@ impl Client {
             acl,
             timeout,
             retry_policy: None,
-            has_recovery: false,
-            acl_source: None,
-            deepest_marker_parent: None,
+            recipe: RecipeSettings::default(),
         }));
 
         let connected = async move {
@@ -655,13 +640,6 @@ impl SessionRef {
         self.info().end_token().cancelled().await;
         self.end()
             .expect("the reason is stored before the token is cancelled")
-    }
-
-    /// Returns a token that is cancelled when the session ends.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn ended_token(&self) -> CancellationToken {
-        self.info().end_token().child_token()
     }
 
     /// Returns the same session with `path` as its root.

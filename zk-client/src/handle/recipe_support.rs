@@ -1,12 +1,32 @@
-//! The methods of a handle that only the recipes use. They can change in any release.
+//! The methods of a handle that only our own crates use. They can change in any release.
+
+use std::sync::Arc;
 
 use tokio::runtime;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use zk_proto::Acl;
 use zk_proto::path::parent_of;
 
 use super::{Handle, SessionRef};
-use crate::ops::AclRule;
+use crate::error::Result;
+use crate::ops::admin::ReadSnapshot;
+use crate::ops::derived_acl::{self, AclRule};
+use crate::ops::owned::OwnedNode;
+use crate::ops::retry::Retry;
+use crate::ops::write_turns::{self, WriteTurn};
+use crate::ops::{admin, marker, tree};
+
+/// The settings that a recipe gives its handle. The handles of an application have the defaults.
+#[derive(Clone, Default)]
+pub(super) struct RecipeSettings {
+    /// See [`Handle::with_recovery`].
+    has_recovery: bool,
+    /// An absolute path; see [`Handle::for_recipe`].
+    acl_source: Option<(Arc<str>, AclRule)>,
+    /// An absolute path; see [`Handle::with_markers_down_to`].
+    deepest_marker_parent: Option<Arc<str>>,
+}
 
 #[doc(hidden)]
 impl Handle {
@@ -56,11 +76,7 @@ impl Handle {
     /// then may the client leave a hung server early.
     #[must_use]
     pub fn with_recovery(&self, has_recovery: bool) -> Self {
-        self.clone_with(|inner| inner.has_recovery = has_recovery)
-    }
-
-    pub(crate) fn has_recovery(&self) -> bool {
-        self.0.has_recovery
+        self.clone_with(|inner| inner.recipe.has_recovery = has_recovery)
     }
 
     /// Returns the handle of the recipe at `path`. Missing parents, [`ensure`](Self::ensure) and
@@ -70,14 +86,9 @@ impl Handle {
     pub fn for_recipe(&self, path: &str, rule: AclRule) -> Self {
         let path = self.prepend_chroot_unchecked(path.to_owned());
         self.clone_with(|inner| {
-            inner.deepest_marker_parent = Some(parent_of(&path).into());
-            inner.acl_source = Some((path.into(), rule));
+            inner.recipe.deepest_marker_parent = Some(parent_of(&path).into());
+            inner.recipe.acl_source = Some((path.into(), rule));
         })
-    }
-
-    pub(crate) fn acl_source(&self) -> Option<(&str, AclRule)> {
-        let (path, rule) = self.0.acl_source.as_ref()?;
-        Some((path, *rule))
     }
 
     /// Lets the client create a marker directory in `parent` or in one of its ancestors, if the
@@ -87,28 +98,100 @@ impl Handle {
         self.with_deepest_marker_parent(&self.prepend_chroot_unchecked(parent.to_owned()))
     }
 
+    /// Returns this handle with the whole tree as its root.
+    #[must_use]
+    pub fn without_chroot(&self) -> Self {
+        self.clone_with(|inner| inner.chroot = None)
+    }
+
+    /// See [`ClientConfig::marker_directory`](crate::ClientConfig::marker_directory).
+    #[must_use]
+    pub fn marker_directory(&self) -> &str {
+        &self.shared_state().marker_directory
+    }
+
+    /// Starts to count the attempts and the time of one operation.
+    #[must_use]
+    pub fn retry(&self) -> Retry {
+        Retry::new(self, None)
+    }
+
+    /// Creates a marker for a caller that cannot work without one.
+    pub async fn create_marker(&self) -> Result<OwnedNode> {
+        marker::create_marker(self).await
+    }
+
+    /// Returns `None` if the ACLs allow none of the directories.
+    pub async fn try_create_marker(&self) -> Result<Option<OwnedNode>> {
+        marker::try_create_marker(self).await
+    }
+
+    /// Returns the ACL with which an item moves. Unlike [`with_acl_of`](Self::with_acl_of), this
+    /// leaves out unknown readers, because an error would lose the item or block its queue.
+    pub async fn read_acl_for_move(&self, item: &str) -> Result<Vec<Acl>> {
+        derived_acl::read_acl_for_move(self, item).await
+    }
+
+    /// Returns a handle with the ACL for znodes below the [recipe's path](Self::for_recipe).
+    pub async fn with_derived_acl(&self) -> Result<Self> {
+        derived_acl::with_derived_acl(self).await
+    }
+
+    /// Waits for the earlier calls of this client that rewrite the znode, but at most for the time
+    /// limit of the handle.
+    pub async fn wait_for_write_turn(&self, path: &str) -> WriteTurn {
+        write_turns::wait_for_write_turn(self, path).await
+    }
+
+    /// Like [`delete_all`](Self::delete_all), but deletes either everything or nothing.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NotEmpty`] if the subtree does not fit into one transaction.
+    /// [`ErrorKind::Unimplemented`] if the server or its leader is Apache's.
+    pub async fn delete_all_atomically(&self, path: impl Into<String>) -> Result<()> {
+        tree::delete_all_atomically(self, path.into()).await
+    }
+
+    /// Reads the bytes of a snapshot file from `offset` on.
+    pub fn read_snapshot(&self, offset: u64) -> ReadSnapshot {
+        admin::read_snapshot(self, offset)
+    }
+
+    /// The session without the settings of a recipe, for the application's own requests.
+    #[must_use]
+    pub fn to_application_session(&self) -> SessionRef {
+        let handle = self.clone_with(|inner| inner.recipe = RecipeSettings::default());
+        handle.session()
+    }
+}
+
+impl Handle {
+    pub(crate) fn has_recovery(&self) -> bool {
+        self.0.recipe.has_recovery
+    }
+
+    pub(crate) fn acl_source(&self) -> Option<(&str, AclRule)> {
+        let (path, rule) = self.0.recipe.acl_source.as_ref()?;
+        Some((path, *rule))
+    }
+
     pub(crate) fn with_deepest_marker_parent(&self, absolute_path: &str) -> Self {
-        self.clone_with(|inner| inner.deepest_marker_parent = Some(absolute_path.into()))
+        self.clone_with(|inner| inner.recipe.deepest_marker_parent = Some(absolute_path.into()))
     }
 
     pub(crate) fn deepest_marker_parent(&self) -> Option<&str> {
-        self.0.deepest_marker_parent.as_deref()
-    }
-
-    /// The session without the declarations of a recipe, for the application's own requests.
-    #[must_use]
-    pub fn to_application_session(&self) -> SessionRef {
-        let handle = self.clone_with(|inner| {
-            inner.has_recovery = false;
-            inner.acl_source = None;
-            inner.deepest_marker_parent = None;
-        });
-        handle.session()
+        self.0.recipe.deepest_marker_parent.as_deref()
     }
 }
 
 #[doc(hidden)]
 impl SessionRef {
+    /// Returns a token that is cancelled when the session ends.
+    #[must_use]
+    pub fn ended_token(&self) -> CancellationToken {
+        self.info().end_token().child_token()
+    }
+
     /// Waits until the session ends or [`valid_until`](Self::valid_until) moves to an earlier time,
     /// as it can on a new connection. The wait begins with this call.
     pub fn validity_shortened(&self) -> impl Future<Output = ()> {

@@ -34,14 +34,13 @@ impl fmt::Display for HostPort {
 /// A list of servers, and optionally a path that is the root of all others.
 ///
 /// ```
-/// use zk_client::ConnectString;
+/// use zk_client::__private::ConnectString;
 /// let list: ConnectString = "zk1:2182, zk2,[::1]:2181/app".parse()?;
 /// assert_eq!(list.hosts().len(), 3);
 /// assert_eq!(list.chroot(), "/app");
 /// assert_eq!(list.to_string(), "zk1:2182,zk2:2181,[::1]:2181/app");
 /// # Ok::<(), zk_client::ConnectStringError>(())
 /// ```
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConnectString {
     hosts: Vec<HostPort>,

@@ -140,7 +140,6 @@ define_pathless_operation! {
     /// assert!(file.starts_with(b"ZKSN"));
     /// # Ok(()) });
     /// ```
-    #[doc(hidden)]
     ReadSnapshot { offset: u64 }, Bytes,
     Request::Snapshot { offset },
     |response| match response {
@@ -237,16 +236,6 @@ impl Handle {
         }
     }
 
-    /// Reads the bytes of a snapshot file from `offset` on.
-    #[doc(hidden)]
-    pub fn read_snapshot(&self, offset: u64) -> ReadSnapshot {
-        ReadSnapshot {
-            handle: self.clone(),
-            timeout: None,
-            offset,
-        }
-    }
-
     /// Reads the members of the ensemble.
     pub fn get_config(&self) -> GetConfig {
         GetConfig {
@@ -267,5 +256,14 @@ impl Handle {
                 current_config: Zxid(-1),
             },
         }
+    }
+}
+
+/// See [`Handle::read_snapshot`].
+pub(crate) fn read_snapshot(zk: &Handle, offset: u64) -> ReadSnapshot {
+    ReadSnapshot {
+        handle: zk.clone(),
+        timeout: None,
+        offset,
     }
 }

@@ -78,12 +78,6 @@ impl Txn {
         }
     }
 
-    /// Like [`commit_once`](Self::commit_once), but reads no results after a lost reply.
-    #[doc(hidden)]
-    pub async fn commit_once_without_results(&self) -> Result<()> {
-        self.apply_once().await.map(drop)
-    }
-
     pub(super) async fn apply_once(&self) -> Result<AppliedTxn> {
         self.check_ops()?;
         if self.is_empty() {

@@ -174,14 +174,6 @@ impl Create {
         self.protected_as(|uuid| format!("_c_{uuid}-"))
     }
 
-    /// Like [`protected`](Self::protected), but with another prefix, for znodes that other
-    /// libraries must recognize. The prefix must contain the whole UUID.
-    #[doc(hidden)]
-    pub fn protected_as(mut self, prefix: fn(&Uuid) -> String) -> Self {
-        self.protection_prefix = Some(prefix);
-        self
-    }
-
     /// Returns an [`OwnedNode`](crate::OwnedNode), which deletes the znode when it is dropped. If
     /// you drop the future, no znode remains. The client never deletes a znode that another create
     /// has made at the same path.
@@ -321,6 +313,16 @@ impl Create {
             return Err(self.not_applied_error(ErrorKind::BadArguments(kind)));
         }
         self.prepare(None).map(PreparedCreate::into_op)
+    }
+}
+
+#[doc(hidden)]
+impl Create {
+    /// Like [`protected`](Self::protected), but with another prefix, for znodes that other
+    /// libraries must recognize. The prefix must contain the whole UUID.
+    pub fn protected_as(mut self, prefix: fn(&Uuid) -> String) -> Self {
+        self.protection_prefix = Some(prefix);
+        self
     }
 }
 

@@ -87,53 +87,6 @@ impl Handle {
         Ok(self.with_acl(copy.entries))
     }
 
-    /// Returns the ACL with which an item moves. Unlike [`with_acl_of`](Self::with_acl_of), this
-    /// leaves out unknown readers, because an error would lose the item or block its queue.
-    #[doc(hidden)]
-    pub async fn read_acl_for_move(&self, item: &str) -> Result<Vec<Acl>> {
-        let Some(acl) = self.read_acl(item).await? else {
-            return Ok(self.acl().to_vec());
-        };
-        let copy = self.copy_acl(&acl).await?;
-        if copy.lost_perms.contains(Perms::READ) {
-            self.warn_about_hidden_acl(parent_of(item), "items that move lose readers");
-        }
-        Ok(copy.into_private_acl())
-    }
-
-    /// Returns a handle with the ACL for znodes below the [recipe's path](Self::for_recipe).
-    #[doc(hidden)]
-    pub async fn with_derived_acl(&self) -> Result<Self> {
-        let Some((source, rule)) = self.acl_source() else {
-            return Ok(self.clone());
-        };
-        let mut acl = match self.without_chroot().read_acl(source).await {
-            Ok(Some(acl)) if !rule.is_open(&acl) => acl,
-            Ok(_) => return Ok(self.clone()),
-            Err(error) if error.kind() == ErrorKind::NoAuth && !rule.protects_data() => {
-                self.warn_about_hidden_acl(source, DEFAULT_ACL_WARNING);
-                return Ok(self.clone());
-            }
-            Err(error) => return Err(error),
-        };
-        for entry in &mut acl {
-            entry.perms = rule.extend_perms(entry.perms);
-        }
-
-        let copy = self.copy_acl(&acl).await?;
-        if copy.has_other_logins && rule == AclRule::Records {
-            Err(hidden_hash_error(source))
-        } else if copy.lost_perms.is_empty() {
-            Ok(self.with_acl(copy.entries))
-        } else if rule.protects_data() {
-            self.warn_about_hidden_acl(source, "other users cannot access the recipe's data");
-            Ok(self.with_acl(copy.into_private_acl()))
-        } else {
-            self.warn_about_hidden_acl(source, DEFAULT_ACL_WARNING);
-            Ok(self.clone())
-        }
-    }
-
     /// Returns `None` if the znode does not exist.
     async fn read_acl(&self, path: &str) -> Result<Option<Vec<Acl>>> {
         let reply = self.get_acl(path).into_future().optional().await?;
@@ -163,6 +116,50 @@ impl Handle {
         if self.shared_state().warnings.record(consequence, path) {
             warn!(target: "zk_client", path, "{consequence}: {HIDDEN_HASH_HINT}");
         }
+    }
+}
+
+/// See [`Handle::read_acl_for_move`].
+pub(crate) async fn read_acl_for_move(zk: &Handle, item: &str) -> Result<Vec<Acl>> {
+    let Some(acl) = zk.read_acl(item).await? else {
+        return Ok(zk.acl().to_vec());
+    };
+    let copy = zk.copy_acl(&acl).await?;
+    if copy.lost_perms.contains(Perms::READ) {
+        zk.warn_about_hidden_acl(parent_of(item), "items that move lose readers");
+    }
+    Ok(copy.into_private_acl())
+}
+
+/// See [`Handle::with_derived_acl`].
+pub(crate) async fn with_derived_acl(zk: &Handle) -> Result<Handle> {
+    let Some((source, rule)) = zk.acl_source() else {
+        return Ok(zk.clone());
+    };
+    let mut acl = match zk.without_chroot().read_acl(source).await {
+        Ok(Some(acl)) if !rule.is_open(&acl) => acl,
+        Ok(_) => return Ok(zk.clone()),
+        Err(error) if error.kind() == ErrorKind::NoAuth && !rule.protects_data() => {
+            zk.warn_about_hidden_acl(source, DEFAULT_ACL_WARNING);
+            return Ok(zk.clone());
+        }
+        Err(error) => return Err(error),
+    };
+    for entry in &mut acl {
+        entry.perms = rule.extend_perms(entry.perms);
+    }
+
+    let copy = zk.copy_acl(&acl).await?;
+    if copy.has_other_logins && rule == AclRule::Records {
+        Err(hidden_hash_error(source))
+    } else if copy.lost_perms.is_empty() {
+        Ok(zk.with_acl(copy.entries))
+    } else if rule.protects_data() {
+        zk.warn_about_hidden_acl(source, "other users cannot access the recipe's data");
+        Ok(zk.with_acl(copy.into_private_acl()))
+    } else {
+        zk.warn_about_hidden_acl(source, DEFAULT_ACL_WARNING);
+        Ok(zk.clone())
     }
 }
 

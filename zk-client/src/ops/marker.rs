@@ -24,59 +24,52 @@ use super::parents::ancestors_of;
 use crate::driver::marker_refusals::MarkerRefusal;
 use crate::error::{Error, ErrorKind, Result};
 use crate::handle::Handle;
-use crate::layout::MARKER_DIRECTORY;
+
+/// The default name of the [marker directory](crate::ClientConfig::marker_directory).
+pub const MARKER_DIRECTORY: &str = ".zk-markers";
+
+/// See [`Handle::create_marker`].
+pub(crate) async fn create_marker(zk: &Handle) -> Result<OwnedNode> {
+    if let Some(marker) = zk.try_create_marker().await? {
+        return Ok(marker);
+    }
+    // The ACLs may have changed since the session recorded the refusals, so try each directory.
+    zk.session().info().marker_refusals().clear();
+    zk.try_create_marker().await?.ok_or_else(|| {
+        let path = Some(zk.marker_directory().to_owned());
+        Error::not_applied(OpCode::CREATE2, path, ErrorKind::NoAuth).with_hint(REFUSAL_HINT)
+    })
+}
+
+/// See [`Handle::try_create_marker`].
+pub(crate) async fn try_create_marker(zk: &Handle) -> Result<Option<OwnedNode>> {
+    let session = zk.session();
+    let refusals = || session.info().marker_refusals();
+    for directory in zk.marker_directories() {
+        let absolute_path = zk.prepend_chroot_unchecked(directory.clone());
+        let refusal = MarkerRefusal::Directory(absolute_path);
+        let should_try = refusals().begin_attempt(&refusal);
+        if !should_try {
+            continue;
+        }
+        match zk.create_marker_in(&directory).await {
+            Ok(marker) => {
+                refusals().remove(&refusal);
+                return Ok(Some(marker));
+            }
+            Err(error) => match error.kind() {
+                ErrorKind::NoAuth => refusals().insert(refusal),
+                ErrorKind::NoChildrenForEphemerals | ErrorKind::QuotaExceeded => {
+                    return Err(error.with_hint(REFUSAL_HINT));
+                }
+                _ => return Err(error),
+            },
+        }
+    }
+    Ok(None)
+}
 
 impl Handle {
-    /// See [`ClientConfig::marker_directory`](crate::ClientConfig::marker_directory).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn marker_directory(&self) -> &str {
-        &self.shared_state().marker_directory
-    }
-
-    /// Creates a marker for a caller that cannot work without one.
-    #[doc(hidden)]
-    pub async fn create_marker(&self) -> Result<OwnedNode> {
-        if let Some(marker) = self.try_create_marker().await? {
-            return Ok(marker);
-        }
-        // An error must not rest on an earlier refusal.
-        self.session().info().marker_refusals().clear();
-        self.try_create_marker().await?.ok_or_else(|| {
-            let path = Some(self.marker_directory().to_owned());
-            Error::not_applied(OpCode::CREATE2, path, ErrorKind::NoAuth).with_hint(REFUSAL_HINT)
-        })
-    }
-
-    /// Returns `None` if the ACLs allow none of the directories.
-    #[doc(hidden)]
-    pub async fn try_create_marker(&self) -> Result<Option<OwnedNode>> {
-        let session = self.session();
-        let refusals = || session.info().marker_refusals();
-        for directory in self.marker_directories() {
-            let absolute_path = self.prepend_chroot_unchecked(directory.clone());
-            let refusal = MarkerRefusal::Directory(absolute_path);
-            let should_try = refusals().begin_attempt(&refusal);
-            if !should_try {
-                continue;
-            }
-            match self.create_marker_in(&directory).await {
-                Ok(marker) => {
-                    refusals().remove(&refusal);
-                    return Ok(Some(marker));
-                }
-                Err(error) => match error.kind() {
-                    ErrorKind::NoAuth => refusals().insert(refusal),
-                    ErrorKind::NoChildrenForEphemerals | ErrorKind::QuotaExceeded => {
-                        return Err(error.with_hint(REFUSAL_HINT));
-                    }
-                    _ => return Err(error),
-                },
-            }
-        }
-        Ok(None)
-    }
-
     /// The directories for markers, the best one first.
     fn marker_directories(&self) -> Vec<String> {
         let mut directories = vec![self.marker_directory().to_owned()];

@@ -1,39 +1,33 @@
 //! The operations. Each is a builder: await it to send the request and wait for the reply, or call
 //! `submit()` to send it now and await the reply later.
 
-mod acl_copy;
-mod admin;
+pub(crate) mod acl_copy;
+pub(crate) mod admin;
 mod commit_once;
 mod create;
 mod create_loop;
-mod derived_acl;
+pub(crate) mod derived_acl;
 pub(crate) mod directory_forecast;
 mod fixed_name;
 pub(crate) mod listing;
 mod lost_results;
-mod marker;
+pub(crate) mod marker;
 pub(crate) mod owned;
-mod pages;
+pub(crate) mod pages;
 mod parents;
 pub(crate) mod pending;
 mod read;
 pub(crate) mod retry;
 mod take;
-mod tree;
-mod txn;
-mod value_node;
+pub(crate) mod tree;
+pub(crate) mod txn;
+pub(crate) mod value_node;
 mod watch;
 mod write;
 pub(crate) mod write_turns;
 
-#[doc(hidden)]
-pub use acl_copy::has_same_readers;
-pub use admin::{AllChildrenNumber, GetConfig, GetEphemerals, ReadSnapshot, Reconfig, WhoAmI};
+pub use admin::{AllChildrenNumber, GetConfig, GetEphemerals, Reconfig, WhoAmI};
 pub use create::{Create, CreateOwned, Created, Parents};
-#[doc(hidden)]
-pub use derived_acl::AclRule;
-#[doc(hidden)]
-pub use pages::PageNames;
 pub use pages::{Child, ChildPage, ChildPages};
 pub use pending::Pending;
 pub use read::{
@@ -42,13 +36,9 @@ pub use read::{
 };
 pub use take::Take;
 pub use tree::{Visited, Walk};
-pub use txn::{ReadResult, ReadTxn, Txn, TxnOp, TxnOwned, TxnResult};
-#[doc(hidden)]
-pub use value_node::ValueNode;
+pub use txn::{ReadResult, ReadTxn, Txn, TxnOp, TxnResult};
 pub use watch::Watch;
 pub use write::{Delete, Set, SetAcl};
-#[doc(hidden)]
-pub use write_turns::WriteTurn;
 
 /// Gives a builder `timeout`, `submit` and `IntoFuture`, from its method `start(self,
 /// OverloadPolicy)`.

@@ -82,7 +82,6 @@ pub struct Child {
 }
 
 /// The result of [`ChildPages::first_page_names`]. It shows one state of the tree.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PageNames {
     /// The names of the children, in no particular order.
@@ -97,42 +96,6 @@ impl ChildPages {
     /// Also reads the data and the Stat of each child.
     pub fn with_data(mut self) -> Self {
         self.request.has_data = true;
-        self
-    }
-
-    /// Like [`with_data`](Self::with_data), but lets the server leave out the children whose
-    /// [`mzxid`](Stat::mzxid) is at most `zxid`. Apache's server leaves out none.
-    #[doc(hidden)]
-    pub fn changed_since(mut self, zxid: Zxid) -> Self {
-        self.request.changed_since = Some(zxid);
-        self.with_data()
-    }
-
-    /// Makes [`changed_since`](Self::changed_since) keep the children that have children.
-    #[doc(hidden)]
-    pub fn keep_parents(mut self) -> Self {
-        self.request.includes_parents = true;
-        self
-    }
-
-    /// Begins after the child `after`, and ends with the page that reaches the child `last`. Each
-    /// is a czxid and a name, and need not exist. Apache's server returns all children.
-    #[doc(hidden)]
-    pub fn range(mut self, after: Option<(Zxid, &str)>, last: Option<(Zxid, &str)>) -> Self {
-        self.request.after = after.map(|(czxid, name)| PageCursor {
-            czxid,
-            name: name.to_owned(),
-            resume_at: name.to_owned(),
-        });
-        self.last = last.map(|(czxid, name)| (czxid, name.to_owned()));
-        self
-    }
-
-    /// Lets the server return only the child `name` and its nearest predecessors; see
-    /// [`PageRequest::up_to`]. Apache's server returns all children.
-    #[doc(hidden)]
-    pub fn up_to(mut self, name: &str) -> Self {
-        self.request.up_to = Some(name.to_owned());
         self
     }
 
@@ -175,24 +138,6 @@ impl ChildPages {
             names.dedup();
             let stat = page.stat;
             Ok((Children { names, stat }, page.zxid))
-        })
-    }
-
-    /// Requests the first page now, and returns its names. Apache's server returns all names.
-    #[doc(hidden)]
-    pub fn first_page_names(self) -> Pending<PageNames> {
-        self.request_page().and_then(|response| match response {
-            Response::Page(page) => Ok(PageNames {
-                is_complete: !page.has_earlier_children && page.next.is_none(),
-                child_count: page.stat.num_children.unsigned_abs(),
-                names: page.children.into_iter().map(|child| child.name).collect(),
-            }),
-            Response::ChildrenAndStat(names, stat) => Ok(PageNames {
-                child_count: stat.num_children.unsigned_abs(),
-                is_complete: true,
-                names: names.into_iter().map(String::from).collect(),
-            }),
-            _ => unreachable!("the session sends a page or a getChildren2"),
         })
     }
 
@@ -259,6 +204,58 @@ impl ChildPages {
             stat: listed.parent_stat,
             zxid: listed.zxid,
             unchanged_digest: 0,
+        })
+    }
+}
+
+#[doc(hidden)]
+impl ChildPages {
+    /// Like [`with_data`](Self::with_data), but lets the server leave out the children whose
+    /// [`mzxid`](Stat::mzxid) is at most `zxid`. Apache's server leaves out none.
+    pub fn changed_since(mut self, zxid: Zxid) -> Self {
+        self.request.changed_since = Some(zxid);
+        self.with_data()
+    }
+
+    /// Makes [`changed_since`](Self::changed_since) keep the children that have children.
+    pub fn keep_parents(mut self) -> Self {
+        self.request.includes_parents = true;
+        self
+    }
+
+    /// Begins after the child `after`, and ends with the page that reaches the child `last`. Each
+    /// is a czxid and a name, and need not exist. Apache's server returns all children.
+    pub fn range(mut self, after: Option<(Zxid, &str)>, last: Option<(Zxid, &str)>) -> Self {
+        self.request.after = after.map(|(czxid, name)| PageCursor {
+            czxid,
+            name: name.to_owned(),
+            resume_at: name.to_owned(),
+        });
+        self.last = last.map(|(czxid, name)| (czxid, name.to_owned()));
+        self
+    }
+
+    /// Lets the server return only the child `name` and its nearest predecessors; see
+    /// [`PageRequest::up_to`]. Apache's server returns all children.
+    pub fn up_to(mut self, name: &str) -> Self {
+        self.request.up_to = Some(name.to_owned());
+        self
+    }
+
+    /// Requests the first page now, and returns its names. Apache's server returns all names.
+    pub fn first_page_names(self) -> Pending<PageNames> {
+        self.request_page().and_then(|response| match response {
+            Response::Page(page) => Ok(PageNames {
+                is_complete: !page.has_earlier_children && page.next.is_none(),
+                child_count: page.stat.num_children.unsigned_abs(),
+                names: page.children.into_iter().map(|child| child.name).collect(),
+            }),
+            Response::ChildrenAndStat(names, stat) => Ok(PageNames {
+                child_count: stat.num_children.unsigned_abs(),
+                is_complete: true,
+                names: names.into_iter().map(String::from).collect(),
+            }),
+            _ => unreachable!("the session sends a page or a getChildren2"),
         })
     }
 }

@@ -126,22 +126,12 @@ impl Deadline {
 /// }
 /// # Ok(()) });
 /// ```
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct Retry {
     handle: Handle,
     pub(crate) deadline: Deadline,
     last_pause: Duration,
     connection_losses: u32,
-}
-
-impl Handle {
-    /// Starts to count the attempts and the time of one operation.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn retry(&self) -> Retry {
-        Retry::new(self, None)
-    }
 }
 
 impl Retry {

@@ -53,37 +53,6 @@ impl Take {
         self
     }
 
-    /// Skips each child whose name exists below `claims`.
-    #[doc(hidden)]
-    pub fn skip_claimed(mut self, claims: impl Into<String>) -> Self {
-        self.take.claims = Some(claims.into());
-        self
-    }
-
-    /// Like [`skip_claimed`](Self::skip_claimed), but leaves the children, and creates an ephemeral
-    /// znode with the name of each below `claims`, as Curator's queues do with a `lockPath`.
-    /// The contents need one more round trip. If that fails, the claims stay.
-    #[doc(hidden)]
-    pub fn claim(mut self, claims: impl Into<String>) -> Self {
-        self.take.claim_acl = Some(self.handle.acl().to_vec());
-        self.skip_claimed(claims)
-    }
-
-    /// Takes the children only if one request can do that. Returns `None` otherwise, for callers
-    /// that have a better way than to list all children.
-    ///
-    /// # Errors
-    /// As [`Txn::commit_once`](crate::Txn::commit_once).
-    #[doc(hidden)]
-    pub async fn in_one_request(&self) -> Result<Option<TakenChildren>> {
-        let Some((children, _)) = self.commit(&self.handle).await? else {
-            return Ok(None);
-        };
-        let reads = children.into_iter().map(|child| self.with_content(child));
-        let children = try_join_all(reads).await?;
-        Ok(Some(children.into_iter().flatten().collect()))
-    }
-
     /// The server sends only the name of a claimed child. Returns `None` if another client has
     /// deleted that child since.
     async fn with_content(&self, child: Child) -> Result<Option<(String, Node)>> {
@@ -96,29 +65,6 @@ impl Take {
             }
         };
         Ok(node.map(|node| (child.name, node)))
-    }
-
-    /// Like [`claim`](Self::claim) and [`in_one_request`](Self::in_one_request), but returns the
-    /// claims, in the order of the children. Their Stats have no times.
-    ///
-    /// # Errors
-    /// As [`Txn::commit_once`](crate::Txn::commit_once).
-    ///
-    /// # Cancel safety
-    /// If you drop the future, claims may stay until the session ends.
-    #[doc(hidden)]
-    pub async fn claim_in_one_request(self, claims: &str) -> Result<Option<Vec<OwnedNode>>> {
-        let session = self.handle.live_session().await?;
-        let committed = self.claim(claims).commit(&session).await?;
-        let Some((children, zxid)) = committed else {
-            return Ok(None);
-        };
-        let data = zk_proto::Take::CLAIM_DATA;
-        let nodes = children.iter().map(|child| {
-            let path = join(claims, &child.name);
-            OwnedNode::with_fixed_name(session.clone(), path, &data, zxid, 0)
-        });
-        Ok(Some(nodes.collect()))
     }
 
     /// Sends the extended request. Returns `None` if the server lacks or refuses it, or if there is
@@ -210,6 +156,59 @@ impl Take {
                 _ => Err(error),
             },
         }
+    }
+}
+
+#[doc(hidden)]
+impl Take {
+    /// Skips each child whose name exists below `claims`.
+    pub fn skip_claimed(mut self, claims: impl Into<String>) -> Self {
+        self.take.claims = Some(claims.into());
+        self
+    }
+
+    /// Like [`skip_claimed`](Self::skip_claimed), but leaves the children, and creates an ephemeral
+    /// znode with the name of each below `claims`, as Curator's queues do with a `lockPath`.
+    /// The contents need one more round trip. If that fails, the claims stay.
+    pub fn claim(mut self, claims: impl Into<String>) -> Self {
+        self.take.claim_acl = Some(self.handle.acl().to_vec());
+        self.skip_claimed(claims)
+    }
+
+    /// Takes the children only if one request can do that. Returns `None` otherwise, for callers
+    /// that have a better way than to list all children.
+    ///
+    /// # Errors
+    /// As [`Txn::commit_once`](crate::Txn::commit_once).
+    pub async fn in_one_request(&self) -> Result<Option<TakenChildren>> {
+        let Some((children, _)) = self.commit(&self.handle).await? else {
+            return Ok(None);
+        };
+        let reads = children.into_iter().map(|child| self.with_content(child));
+        let children = try_join_all(reads).await?;
+        Ok(Some(children.into_iter().flatten().collect()))
+    }
+
+    /// Like [`claim`](Self::claim) and [`in_one_request`](Self::in_one_request), but returns the
+    /// claims, in the order of the children. Their Stats have no times.
+    ///
+    /// # Errors
+    /// As [`Txn::commit_once`](crate::Txn::commit_once).
+    ///
+    /// # Cancel safety
+    /// If you drop the future, claims may stay until the session ends.
+    pub async fn claim_in_one_request(self, claims: &str) -> Result<Option<Vec<OwnedNode>>> {
+        let session = self.handle.live_session().await?;
+        let committed = self.claim(claims).commit(&session).await?;
+        let Some((children, zxid)) = committed else {
+            return Ok(None);
+        };
+        let data = zk_proto::Take::CLAIM_DATA;
+        let nodes = children.iter().map(|child| {
+            let path = join(claims, &child.name);
+            OwnedNode::with_fixed_name(session.clone(), path, &data, zxid, 0)
+        });
+        Ok(Some(nodes.collect()))
     }
 }
 

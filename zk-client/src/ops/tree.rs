@@ -277,29 +277,6 @@ impl Handle {
         }
     }
 
-    /// Like [`delete_all`](Self::delete_all), but deletes either everything or nothing.
-    ///
-    /// # Errors
-    /// [`ErrorKind::NotEmpty`] if the subtree does not fit into one transaction.
-    /// [`ErrorKind::Unimplemented`] if the server or its leader is Apache's.
-    #[doc(hidden)]
-    pub async fn delete_all_atomically(&self, path: impl Into<String>) -> Result<()> {
-        let request = |path| {
-            let count_max = u32::MAX;
-            Request::Extended(Box::new(ExtendedOp::RemoveRecursive { path, count_max }))
-        };
-        let reply = send_path_request(
-            self.clone(),
-            OpCode::REMOVE_RECURSIVE,
-            path.into(),
-            None,
-            OverloadPolicy::Wait,
-            request,
-            |_, _| Some(()),
-        );
-        reply.await
-    }
-
     async fn delete_one_by_one(&self, top: String) -> Result<()> {
         let mut rounds = 0;
         loop {
@@ -344,4 +321,22 @@ async fn set_after_create(create: Txn, path: &str, data: &Bytes) -> Result<Stat>
         [_, TxnResult::Set(stat)] => Ok(*stat),
         _ => Err(mismatched_results_error()),
     }
+}
+
+/// See [`Handle::delete_all_atomically`].
+pub(crate) async fn delete_all_atomically(zk: &Handle, path: String) -> Result<()> {
+    let request = |path| {
+        let count_max = u32::MAX;
+        Request::Extended(Box::new(ExtendedOp::RemoveRecursive { path, count_max }))
+    };
+    let reply = send_path_request(
+        zk.clone(),
+        OpCode::REMOVE_RECURSIVE,
+        path,
+        None,
+        OverloadPolicy::Wait,
+        request,
+        |_, _| Some(()),
+    );
+    reply.await
 }

@@ -178,31 +178,6 @@ impl Txn {
         self.op(delete)
     }
 
-    /// Deletes an owned znode. If the transaction is applied, dropping or releasing the
-    /// [`OwnedNode`] has no further effect. If it fails, the node remains owned.
-    #[doc(hidden)]
-    pub fn release(mut self, node: &OwnedNode) -> Self {
-        self.released.push(node.deleted_flag());
-        let path = node
-            .session()
-            .prepend_chroot_unchecked(node.path().to_owned());
-        let version = ANY_VERSION;
-        self.op(TxnOp(Ok(MultiOp::Delete { path, version })))
-    }
-
-    /// Also creates a znode that is deleted when its owner is dropped. If the reply is lost, the
-    /// client searches for this znode. If it finds the znode, the transaction was applied.
-    /// Otherwise the outcome is [unknown](Outcome::Unknown), because another client may have
-    /// deleted the znode. The znode must be sequential or [protected](Create::protected).
-    #[doc(hidden)]
-    pub fn own(self, create: CreateOwned) -> TxnOwned {
-        TxnOwned {
-            timeout: self.timeout,
-            txn: self,
-            create,
-        }
-    }
-
     /// The number of operations.
     #[must_use]
     pub fn len(&self) -> usize {
@@ -254,20 +229,6 @@ impl Txn {
         &self.handle
     }
 
-    /// Inserts an operation before all others.
-    #[doc(hidden)]
-    pub fn prepend_op(mut self, op: impl Into<TxnOp>) -> Self {
-        self.first_error = self.first_error.map(|error| {
-            let index = error.txn_index().unwrap_or(0);
-            error.with_txn_index(index + 1)
-        });
-        match op.into().0 {
-            Ok(op) => self.ops.insert(0, op),
-            Err(error) => self.first_error = Some(error),
-        }
-        self
-    }
-
     /// The same transaction for another handle.
     pub(crate) fn with_handle(mut self, handle: Handle) -> Self {
         self.handle = handle;
@@ -297,6 +258,50 @@ impl Txn {
     }
 }
 
+#[doc(hidden)]
+impl Txn {
+    /// Deletes an owned znode. If the transaction is applied, dropping or releasing the
+    /// [`OwnedNode`] has no further effect. If it fails, the node remains owned.
+    pub fn release(mut self, node: &OwnedNode) -> Self {
+        self.released.push(node.deleted_flag());
+        let path = node
+            .session()
+            .prepend_chroot_unchecked(node.path().to_owned());
+        let version = ANY_VERSION;
+        self.op(TxnOp(Ok(MultiOp::Delete { path, version })))
+    }
+
+    /// Also creates a znode that is deleted when its owner is dropped. If the reply is lost, the
+    /// client searches for this znode. If it finds the znode, the transaction was applied.
+    /// Otherwise the outcome is [unknown](Outcome::Unknown), because another client may have
+    /// deleted the znode. The znode must be sequential or [protected](Create::protected).
+    pub fn own(self, create: CreateOwned) -> TxnOwned {
+        TxnOwned {
+            timeout: self.timeout,
+            txn: self,
+            create,
+        }
+    }
+
+    /// Inserts an operation before all others.
+    pub fn prepend_op(mut self, op: impl Into<TxnOp>) -> Self {
+        self.first_error = self.first_error.map(|error| {
+            let index = error.txn_index().unwrap_or(0);
+            error.with_txn_index(index + 1)
+        });
+        match op.into().0 {
+            Ok(op) => self.ops.insert(0, op),
+            Err(error) => self.first_error = Some(error),
+        }
+        self
+    }
+
+    /// Like [`commit_once`](Self::commit_once), but reads no results after a lost reply.
+    pub async fn commit_once_without_results(&self) -> Result<()> {
+        self.apply_once().await.map(drop)
+    }
+}
+
 impl_operation!(Txn => Vec<TxnResult>);
 
 /// A transaction that also creates an owned znode; see [`Txn::own`].
@@ -309,7 +314,6 @@ impl_operation!(Txn => Vec<TxnResult>);
 /// let read = zk.txn().release(&write).own(read).await?;
 /// # Ok(()) });
 /// ```
-#[doc(hidden)]
 #[derive(Debug, Clone)]
 #[must_use = "a request is sent by .await or .submit()"]
 pub struct TxnOwned {

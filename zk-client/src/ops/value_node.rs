@@ -20,11 +20,14 @@ use tracing::warn;
 use zk_proto::path::{join as child_path, parent_of};
 use zk_proto::{Add, ExtendedOp, OpCode};
 
+use super::Node;
 use super::commit_once::AppliedTxn;
+use super::derived_acl::AclRule;
 use super::txn::{Txn, is_extension_refused, mismatched_results_error};
-use super::{AclRule, Node};
-use crate::layout::KEEP_NODE;
 use crate::{Error, ErrorKind, Handle, IntoData, Result, RetryPolicy};
+
+/// The child that keeps the servers from deleting a container with a value.
+pub const KEEP_NODE: &str = ".zk-keep";
 
 /// The longest pause after a conflict, as a multiple of the time that the rejected write took.
 const BACKOFF_FACTOR_MAX: u32 = 64;

@@ -48,34 +48,35 @@ pub struct WriteTurn {
     ticket: u64,
 }
 
+/// See [`Handle::wait_for_write_turn`].
+pub(crate) async fn wait_for_write_turn(zk: &Handle, path: &str) -> WriteTurn {
+    let path = zk.prepend_chroot_unchecked(path.to_owned());
+    let wakeup = Arc::new(Notify::new());
+    let write_timeout = zk.shared_state().sessions.borrow().write_timeout();
+    let turn_timeout = TURN_TIMEOUT.max(write_timeout);
+    let ticket = zk
+        .turn_queues()
+        .enqueue(&path, Arc::clone(&wakeup), turn_timeout);
+    let turn = WriteTurn {
+        zk: zk.clone(),
+        path,
+        ticket,
+    };
+
+    let try_begin_turn = || {
+        zk.turn_queues()
+            .try_begin_turn(&turn.path, ticket, turn_timeout)
+    };
+    let wait = async {
+        while let Some(turn_end) = try_begin_turn() {
+            let _is_overdue = timeout_at(turn_end, wakeup.notified()).await;
+        }
+    };
+    Deadline::after(zk.timeout()).run_with_timeout(wait).await;
+    turn
+}
+
 impl Handle {
-    /// Waits for the earlier calls of this client that rewrite the znode, but at most for the time
-    /// limit of the handle.
-    #[doc(hidden)]
-    pub async fn wait_for_write_turn(&self, path: &str) -> WriteTurn {
-        let path = self.prepend_chroot_unchecked(path.to_owned());
-        let wakeup = Arc::new(Notify::new());
-        let write_timeout = self.shared_state().sessions.borrow().write_timeout();
-        let turn_timeout = TURN_TIMEOUT.max(write_timeout);
-        let ticket = self
-            .turn_queues()
-            .enqueue(&path, Arc::clone(&wakeup), turn_timeout);
-        let zk = self.clone();
-        let turn = WriteTurn { zk, path, ticket };
-
-        let try_begin_turn = || {
-            self.turn_queues()
-                .try_begin_turn(&turn.path, ticket, turn_timeout)
-        };
-        let wait = async {
-            while let Some(turn_end) = try_begin_turn() {
-                let _is_overdue = timeout_at(turn_end, wakeup.notified()).await;
-            }
-        };
-        Deadline::after(self.timeout()).run_with_timeout(wait).await;
-        turn
-    }
-
     /// Delays a write that cannot conflict, against which the calls with turns would always lose.
     pub(super) async fn yield_to_write_turns(&self, path: &str) {
         let absolute_path = self.prepend_chroot_unchecked(path.to_owned());

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use zk_client::layout::MARKER_DIRECTORY;
+use zk_client::__private::MARKER_DIRECTORY;
 use zk_proto::{ErrorCode, Request, Response};
 
 use super::server::{Error, TestServer};

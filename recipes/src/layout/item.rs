@@ -47,7 +47,8 @@ pub enum Rank {
 /// The position of an item in its queue. The item with the smallest key is next.
 ///
 /// ```
-/// use zk_client::layout::{ItemKey, QueueFormat, Rank};
+/// use zk_recipes::__private::{ItemKey, Rank};
+/// use zk_recipes::queue::QueueFormat;
 /// let key = QueueFormat::Curator.parse("queue-0000000017");
 /// assert_eq!(key, Some(ItemKey { rank: Rank::Arrival, seq: 17 }));
 /// ```

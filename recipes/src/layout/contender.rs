@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use super::MANY_PERMITS_PREFIX;
 
 /// The name of the record that kazoo's leases keep next to their lock.
-pub const LEASE_HOLDER: &str = "lease_holder";
+pub(crate) const LEASE_HOLDER: &str = "lease_holder";
 
 /// The library whose names the contenders use. All clients of a lock or election must use
 /// the same layout, because Curator and kazoo do not recognise each other's names.
@@ -97,7 +97,7 @@ pub enum Access {
 /// The parsed name of a contender.
 ///
 /// ```
-/// # use zk_client::layout::*;
+/// # use zk_recipes::__private::*;
 /// let reader = Contender::parse("__READ__0000000017").ok_or("a foreign name")?;
 /// assert_eq!((reader.name(), reader.seq()), ("__READ__0000000017", 17));
 /// assert_eq!((reader.family(), reader.access()), (Family::Curator, Access::Shared));
@@ -226,7 +226,7 @@ pub enum Position<'a> {
 /// The contenders of one directory in order, and the number of foreign names.
 ///
 /// ```
-/// # use zk_client::layout::*;
+/// # use zk_recipes::__private::*;
 /// let queue = ContenderQueue::new(["lock-0000000002", "config", "lock-0000000001"]);
 /// assert_eq!(queue.first(), Some("lock-0000000001"));
 /// assert_eq!(queue.position("lock-0000000002"), Position::Behind("lock-0000000001"));

@@ -1,0 +1,6 @@
+//! The parsers of names, for tools that show what the recipes have created, such as the web
+//! console. These items can change in any release.
+
+pub use crate::layout::{
+    Access, Contender, ContenderQueue, Family, ItemKey, LockKind, Position, REVOKE_REQUEST, Rank,
+};
