@@ -55,6 +55,8 @@ impl EnsembleBuilder {
         config.quorum.sync_limit = 200;
         // With zero, members wait `syncLimit` for a peer. So a busy machine causes no election.
         config.quorum.failover_timeout = Duration::ZERO;
+        // A dial includes the handshakes of TLS and SASL, so it needs as much time.
+        config.quorum.election_connect_timeout = config.core.tick * config.quorum.sync_limit;
         Self {
             servers,
             observers: 0,
