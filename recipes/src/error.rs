@@ -51,7 +51,8 @@ pub enum Error {
         /// The valid values.
         expected: &'static str,
     },
-    /// The client has no connection, and a `try_*` function does not wait for one.
+    /// The client has no connection on which it can write. A `try_*` function does not wait for
+    /// one, and a `*_timeout` function has waited for its whole time.
     #[error("the client is not connected; try again later")]
     NotConnected,
     /// The znode does not contain the limit of a [`Semaphore`](crate::Semaphore).
@@ -174,6 +175,9 @@ pub(crate) fn is_applied<T>(write: zk_client::Result<T>) -> Result<bool> {
         Ok(_) => Ok(true),
     }
 }
+
+/// Any error of the application.
+pub(crate) type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The result of a recipe.
 pub type Result<T, E = Error> = std::result::Result<T, E>;

@@ -10,6 +10,10 @@ use zk_client::Zxid;
 /// highest token that it has received and rejects lower tokens (M. Kleppmann, *How to do
 /// distributed locking*).
 ///
+/// A holder must store its token in the service **before it reads** what it will change. Otherwise
+/// a former holder can still write between that read and the first write. The guide's page about
+/// guards has the SQL. Holders that overlap, such as readers and those of permits, cannot fence.
+///
 /// The token is the `czxid` of the holder's znode, so it grows even if the directory is deleted.
 /// For a [`TimeLease`](crate::TimeLease), it is the `mzxid` of the record. If the data of the
 /// ensemble is deleted or replaced by old files, tokens start again at a lower number. They keep

@@ -107,7 +107,7 @@ pub use fencing_token::FencingToken;
 pub use group::{Fleet, Group, PersistentNode, TtlNode};
 pub use guard::term::{LossPolicy, Term};
 pub use guard::{AnyGuard, Guard};
-pub use layout::Layout;
+pub use layout::{Layout, escape_name};
 pub use lock::options::LockOptions;
 pub use lock::{MultiLock, Mutex, RwLock, Semaphore};
 pub use queue::{DelayQueue, PriorityQueue, Queue};

@@ -77,6 +77,9 @@ async fn a_new_config_that_rejects_the_staged_value_uses_the_published_one(zk: C
     };
     let config = Config::with_options(&zk, "/c", ConfigOptions::default().check(check));
     assert_eq!(*or_timeout(config.ready()).await.unwrap(), 1);
+    assert!(config.is_stale());
+    store.withdraw().await.unwrap();
+    wait_for_condition(|| !config.is_stale()).await;
     zk.delete_all("/c").await.unwrap();
 }
 
@@ -403,7 +406,7 @@ async fn a_panic_of_the_check_refuses_only_that_value() {
     let (_server, zk) = start_with_client().await;
     let store = ConfigStore::new(&zk, "/c");
     store.publish(&service_limits(0)).await.unwrap();
-    let check = |limits: &ServiceLimits| {
+    let check = |limits: &ServiceLimits| -> Result<(), String> {
         assert_ne!(limits.connections, 0);
         Ok(())
     };

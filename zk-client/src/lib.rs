@@ -110,6 +110,7 @@ pub use codec::{BigEndian, Codec, CodecError, Decoder, IntoData, Json, Raw, Utf8
 pub use config::{AnyCredentials, ClientConfig, Credentials};
 pub use driver::state_stream::{StateChange, StateStream};
 pub use error::{Error, ErrorKind, Outcome, Result};
+pub use handle::as_handle::AsHandle;
 pub use handle::builder::ClientBuilder;
 pub use handle::lease::Lease;
 pub use handle::{Client, Handle, SessionRef};

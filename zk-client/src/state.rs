@@ -25,6 +25,18 @@ pub enum State {
     Closed,
 }
 
+impl fmt::Display for State {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Connecting => "connecting",
+            Self::Connected { read_only: false } => "connected",
+            Self::Connected { read_only: true } => "connected read-only",
+            Self::Suspended => "suspended",
+            Self::Closed => "closed",
+        })
+    }
+}
+
 /// Why a session has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]

@@ -173,7 +173,8 @@ pub fn parent_of(path: &str) -> &str {
 }
 
 /// Java checks UTF-16 units, so it rejects every character above U+FFFF as a surrogate.
-const fn is_path_character(character: char) -> bool {
+#[must_use]
+pub const fn is_path_character(character: char) -> bool {
     !matches!(character,
         '\u{0}'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..)
 }

@@ -22,7 +22,7 @@
 use std::time::Duration;
 
 use zk_client::__private::AclRule;
-use zk_client::{ErrorKind, Handle, OwnedNode, WatchEvent, Zxid};
+use zk_client::{AsHandle, ErrorKind, Handle, OwnedNode, WatchEvent, Zxid};
 
 use crate::error::{Error, Result};
 use crate::guard::guard;
@@ -46,9 +46,9 @@ const LOCK_SUFFIX: &str = ".zk-ready-lock";
 /// A barrier for clients that begin and end some work together. It is compatible with Curator's
 /// `DistributedDoubleBarrier` and kazoo's `DoubleBarrier`.
 ///
-/// If a member stops before all have entered, the next client that enters replaces it. If a
-/// member stops later, the others wait for it only until its session expires. A client that arrives
-/// while the others are behind the barrier waits for the next round.
+/// A member that is killed counts until its session expires, also beside its restarted process.
+/// After that, the next client that enters replaces it, and members that leave no longer wait for
+/// it. A client that arrives while the others are behind the barrier waits for the next round.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -71,18 +71,19 @@ pub struct DoubleBarrier {
 impl DoubleBarrier {
     /// Returns the barrier of a directory for a number of members. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>, members: usize) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>, members: usize) -> Self {
         Self::with_options(zk, path, members, LockOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(
-        zk: &Handle,
+        zk: &impl AsHandle,
         path: impl Into<String>,
         members: usize,
         options: LockOptions,
     ) -> Self {
+        let zk = zk.as_handle();
         let path = path.into();
         let zk = &zk.for_recipe(&path, AclRule::Directory);
         let lock_queue = LockQueue::new(zk, path, options).for_resource(Resource::Membership);
@@ -132,12 +133,13 @@ impl DoubleBarrier {
     /// has passed.
     ///
     /// # Errors
-    /// As [`enter`](Self::enter).
+    /// [`Error::NotConnected`] if the time passes and the client has no connection.
+    /// Otherwise as [`enter`](Self::enter).
     ///
     /// # Cancel safety
     /// As [`enter`](Self::enter).
     pub async fn enter_timeout(&self, timeout: Duration) -> Result<Option<BarrierGuard>> {
-        with_timeout(timeout, self.enter()).await
+        with_timeout(&self.lock_queue.zk, timeout, self.enter()).await
     }
 
     /// Waits until the round begins. Returns `false` if the member must enter again.

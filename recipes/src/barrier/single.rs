@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tracing::warn;
 use zk_client::__private::KEEP_NODE;
-use zk_client::{ErrorKind, Handle};
+use zk_client::{AsHandle, ErrorKind, Handle};
 
 use crate::error::{Error, Result};
 use crate::layout::child_path;
@@ -38,9 +38,9 @@ pub struct Barrier {
 impl Barrier {
     /// Returns the barrier at a path. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         Self {
-            zk: zk.retrying(),
+            zk: zk.as_handle().retrying(),
             path: path.into(),
         }
     }
@@ -118,11 +118,14 @@ impl Barrier {
     /// gone.
     ///
     /// # Errors
-    /// As [`set`](Self::set).
+    /// [`Error::NotConnected`] if the time passes and the client has no connection.
+    /// Otherwise as [`set`](Self::set).
     ///
     /// # Cancel safety
     /// Yes.
     pub async fn wait_timeout(&self, timeout: Duration) -> Result<bool> {
-        Ok(with_timeout(timeout, self.wait()).await?.is_some())
+        Ok(with_timeout(&self.zk, timeout, self.wait())
+            .await?
+            .is_some())
     }
 }

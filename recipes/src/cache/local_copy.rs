@@ -30,7 +30,7 @@ pub(crate) enum CopyStatus {
     /// The value is up to date as long as this client is connected.
     Synced {
         zk: Handle,
-        /// Whether the value lacks znodes that the client may not read.
+        /// Whether the value lacks znodes that the client may not read or has refused.
         is_partial: bool,
     },
     /// The value is stale, but readers should start with it.
@@ -97,7 +97,7 @@ impl<T: Clone + Default + Send + Sync + 'static> LocalCopy<T> {
                 CopyStatus::Failed(error) if !has_stopped => return Err(error),
                 CopyStatus::Ended(error) => return Err(error),
                 _ if has_stopped => return Err(Error::Stopped),
-                CopyStatus::Synced { zk, .. } => is_connected(zk.state()),
+                CopyStatus::Synced { zk, .. } => zk.is_connected(),
                 status => matches!(status, CopyStatus::Fallback),
             };
             if is_usable && let Some(selected) = select(&state.value) {
@@ -137,8 +137,4 @@ impl<T: Clone + Default + Send + Sync + 'static> LocalCopy<T> {
     fn has_stopped(&self) -> bool {
         self.states.has_changed().is_err()
     }
-}
-
-pub(crate) const fn is_connected(state: State) -> bool {
-    matches!(state, State::Connected { .. })
 }

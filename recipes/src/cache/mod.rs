@@ -31,7 +31,7 @@ pub(crate) mod znode_cache;
 
 use std::sync::Arc;
 
-use zk_client::{Handle, Zxid};
+use zk_client::{AsHandle, Zxid};
 
 pub use crate::cache::node_map::CachedNode;
 pub use crate::cache::znode_cache::{CacheOptions, Change, Changes, Snapshot};
@@ -52,18 +52,18 @@ macro_rules! cache {
         impl $name {
             /// Starts the cache. If the path is invalid, the first wait returns an error.
             #[must_use]
-            pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+            pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
                 Self::with_options(zk, path, CacheOptions::default())
             }
 
             /// Like [`new`](Self::new), with options.
             #[must_use]
             pub fn with_options(
-                zk: &Handle,
+                zk: &impl AsHandle,
                 path: impl Into<String>,
                 options: CacheOptions,
             ) -> Self {
-                Self(ZnodeCache::start(zk, path.into(), $scope, options))
+                Self(ZnodeCache::start(zk.as_handle(), path.into(), $scope, options))
             }
 
             /// Waits until the cache is connected and has read its znodes. Returns the contents.

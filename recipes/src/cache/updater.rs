@@ -31,12 +31,12 @@ use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
 use zk_client::ops::Child;
-use zk_client::{ErrorKind, Handle, Node, RetryPolicy, WatchEvent, Zxid};
+use zk_client::{ErrorKind, Handle, Node, RetryPolicy, State, WatchEvent, Zxid};
 use zk_proto::path::parent_of;
 
 use crate::cache::child_listing::{ChildListing, ChildReader};
 use crate::cache::index::{SharedIndex, update_index};
-use crate::cache::local_copy::{CopyState, CopyStatus, is_connected};
+use crate::cache::local_copy::{CopyState, CopyStatus};
 use crate::cache::node_map::{CachedNode, NodeMap, is_in_subtree};
 use crate::cache::znode_cache::{CacheScope, Snapshot};
 use crate::error::{Error, Result};
@@ -585,7 +585,7 @@ impl CacheSpec {
 async fn add_watch(zk: &Handle, spec: &CacheSpec) -> Result<CacheEvents> {
     let disconnects = zk
         .states()
-        .filter(|change| ready(!is_connected(change.to)))
+        .filter(|change| ready(!matches!(change.to, State::Connected { .. })))
         .map(|_| Ok(CacheEvent::Disconnected));
     let watch = zk.watch(&*spec.root);
     let events = match spec.scope {

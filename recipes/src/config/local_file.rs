@@ -6,7 +6,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
@@ -24,7 +24,7 @@ pub(super) async fn write(path: &Path, data: Bytes) -> io::Result<()> {
     let path = path.to_owned();
     run_blocking(move || {
         // A symlink stays a symlink. Processes that share the file use different temporary files.
-        let path = fs::canonicalize(&path).unwrap_or(path);
+        let path = follow_symlink(path);
         let temporary = path.with_extension(format!("{:x}.tmp", rand::random::<u64>()));
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory)?;
@@ -37,6 +37,30 @@ pub(super) async fn write(path: &Path, data: Bytes) -> io::Result<()> {
         replaced
     })
     .await
+}
+
+/// Adds `.deleted` to the name of the file. Returns the new path, or `None` if there is no file.
+/// The content stays, because it may be the last copy after the servers have lost their data.
+pub(super) async fn mark_deleted(path: &Path) -> io::Result<Option<PathBuf>> {
+    let path = path.to_owned();
+    let renamed = run_blocking(move || {
+        let path = follow_symlink(path);
+        let mut copy = path.clone().into_os_string();
+        copy.push(".deleted");
+        fs::rename(path, &copy)?;
+        Ok(copy.into())
+    });
+    match renamed.await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        renamed => renamed.map(Some),
+    }
+}
+
+/// The target of a symlink may be missing after [`mark_deleted`].
+fn follow_symlink(path: PathBuf) -> PathBuf {
+    let missing_target = || fs::read_link(&path).map(|target| path.with_file_name(target));
+    let target = fs::canonicalize(&path).or_else(|_| missing_target());
+    target.unwrap_or(path)
 }
 
 /// The value may be a secret, so the replacement gets no more readers than the file had.

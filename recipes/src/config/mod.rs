@@ -10,16 +10,18 @@
 //! copies of a large value. Such a revision is created empty, and the same or the next publisher
 //! fills it.
 
+mod history;
 mod local_file;
 mod revision_id;
 mod staged;
 mod store;
+mod store_options;
 mod subscriber;
 
 pub use revision_id::RevisionId;
-pub use store::{ConfigStore, ConfigStoreOptions, Revision};
+pub use store::{ConfigStore, Revision};
+pub use store_options::ConfigStoreOptions;
 pub use subscriber::{Config, ConfigOptions, ConfigValues};
 
 const STAGED_NODE: &str = "staged";
 const HISTORY_NODE: &str = "history";
-const REVISION_PREFIX: &str = "v-";

@@ -8,21 +8,21 @@
 //! The version of the staged znode starts at zero in each rollout. So each transaction that ends a
 //! rollout also writes the value, whose version shows a promotion that its rollout is over.
 
-use std::marker::PhantomData;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use tracing::warn;
 use zk_client::__private::{AclRule, has_same_readers};
-use zk_client::{Codec, CodecError, Decoder, ErrorKind, Handle, Json, Node, Txn};
+use zk_client::{AsHandle, Codec, CodecError, Decoder, ErrorKind, Handle, Json, Node, Stat, Txn};
 
+use super::history::History;
 use super::staged::StagedValue;
-use super::{HISTORY_NODE, REVISION_PREFIX, RevisionId, STAGED_NODE};
+use super::store_options::ValueCheck;
+use super::{ConfigStoreOptions, RevisionId, STAGED_NODE};
 use crate::error::{Error, Result, is_applied};
 use crate::layout::child_path;
 use crate::support::arguments::{check_path, check_share};
 use crate::support::attempts::RetryExt;
-use crate::support::options::options;
 use crate::support::stale_reads::{is_stale_method, sync_unless_read_only};
 
 /// The number of revisions that the history keeps.
@@ -54,13 +54,7 @@ pub struct ConfigStore<T, C = Json> {
     zk: Handle,
     path: String,
     codec: C,
-    value: PhantomData<fn() -> T>,
-}
-
-options! {
-    /// Options of a [`ConfigStore`]. Empty data means that no value is published, so the codec must
-    /// return at least one byte.
-    ConfigStoreOptions<C = Json> {}
+    check: Option<ValueCheck<T>>,
 }
 
 /// A value that was published.
@@ -92,7 +86,7 @@ impl<T, C: Clone> Clone for ConfigStore<T, C> {
             zk: self.zk.clone(),
             path: self.path.clone(),
             codec: self.codec.clone(),
-            value: PhantomData,
+            check: self.check.clone(),
         }
     }
 }
@@ -100,7 +94,7 @@ impl<T, C: Clone> Clone for ConfigStore<T, C> {
 impl<T> ConfigStore<T> {
     /// Returns the configuration at `path`, in JSON. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         Self::with_options(zk, path, ConfigStoreOptions::default())
     }
 }
@@ -109,24 +103,28 @@ impl<T, C> ConfigStore<T, C> {
     /// Like [`new`](ConfigStore::new), with options.
     #[must_use]
     pub fn with_options(
-        zk: &Handle,
+        zk: &impl AsHandle,
         path: impl Into<String>,
-        options: ConfigStoreOptions<C>,
+        options: ConfigStoreOptions<T, C>,
     ) -> Self {
-        let (_, codec) = options.split_codec();
+        let ConfigStoreOptions { codec, check } = options;
         let path = path.into();
         Self {
-            zk: zk.retrying().for_recipe(&path, AclRule::Records),
+            zk: zk
+                .as_handle()
+                .retrying()
+                .for_recipe(&path, AclRule::Records),
             path,
             codec,
-            value: PhantomData,
+            check,
         }
     }
 
     /// Publishes a value as the current value for all clients. This ends a staged rollout.
     ///
     /// # Errors
-    /// [`Error::Codec`] if the codec cannot encode the value.
+    /// [`Error::Codec`] if the codec cannot encode the value, or the
+    /// [check](ConfigStoreOptions::check) rejects it.
     /// [`Error::Client`] if a server refuses a request.
     ///
     /// # Cancel safety
@@ -215,8 +213,8 @@ impl<T, C> ConfigStore<T, C> {
         check_path(&self.path)?;
         sync_unless_read_only(&self.zk, &self.path).await?;
         let mut history = Vec::new();
-        for number in self.list_revisions().await?.unwrap_or_default() {
-            match self.read_revision(number).await {
+        for number in self.revisions().list().await?.unwrap_or_default() {
+            match self.revisions().read(number).await {
                 Ok(node) => history.push(Revision {
                     number,
                     time: UNIX_EPOCH + Duration::from_millis(node.stat.ctime.unsigned_abs()),
@@ -238,9 +236,12 @@ impl<T, C> ConfigStore<T, C> {
     /// # Errors
     /// [`ErrorKind::NoNode`] if the history does not contain this number. Otherwise as
     /// [`publish`](Self::publish).
-    pub async fn rollback(&self, number: i32) -> Result<()> {
+    pub async fn rollback(&self, number: i32) -> Result<()>
+    where
+        C: Decoder<T>,
+    {
         self.sync().await?;
-        let data = self.read_revision(number).await?.data;
+        let data = self.revisions().read(number).await?.data;
         self.publish_data(&data, None).await
     }
 
@@ -260,7 +261,7 @@ impl<T, C> ConfigStore<T, C> {
     {
         check_share("share", share)?;
         let data = self.codec.encode(value)?;
-        check_not_empty(&data)?;
+        self.check_data(&data)?;
         let data = StagedValue { share, data }.encode()?;
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
@@ -276,7 +277,10 @@ impl<T, C> ConfigStore<T, C> {
     ///
     /// # Errors
     /// [`ErrorKind::NoNode`] if no value is staged. Otherwise as [`publish`](Self::publish).
-    pub async fn promote(&self) -> Result<()> {
+    pub async fn promote(&self) -> Result<()>
+    where
+        C: Decoder<T>,
+    {
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
             self.sync().await?;
@@ -284,10 +288,11 @@ impl<T, C> ConfigStore<T, C> {
             let current = self.zk.get(&*self.path).await?.stat;
             let node = self.zk.get(self.staged_path()).await?;
             let staged = StagedValue::decode(&node.data)?;
+            self.check_data(&staged.data)?;
 
             let delete = self.zk.delete(self.staged_path());
             let txn = self.zk.txn().op(delete.version(node.stat.version));
-            let is_published = self.try_publish(txn, &staged.data, current.version).await?;
+            let is_published = self.try_publish(txn, &staged.data, &current).await?;
             if is_published {
                 return Ok(());
             }
@@ -322,8 +327,25 @@ impl<T, C> ConfigStore<T, C> {
         }
     }
 
-    async fn publish_data(&self, data: &[u8], expected: Option<RevisionId>) -> Result<()> {
-        check_not_empty(data)?;
+    /// Without a check, this decodes nothing, so a store can copy the values of another version.
+    fn check_data(&self, data: &[u8]) -> Result<(), CodecError>
+    where
+        C: Decoder<T>,
+    {
+        if data.is_empty() {
+            return Err(CodecError::new("a configuration needs at least one byte"));
+        }
+        match &self.check {
+            Some(check) => check.run(&self.codec.decode(data)?),
+            None => Ok(()),
+        }
+    }
+
+    async fn publish_data(&self, data: &[u8], expected: Option<RevisionId>) -> Result<()>
+    where
+        C: Decoder<T>,
+    {
+        self.check_data(data)?;
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
             self.sync().await?;
@@ -345,7 +367,7 @@ impl<T, C> ConfigStore<T, C> {
             if let Some(staged) = staged {
                 txn = txn.op(self.zk.delete(self.staged_path()).version(staged.version));
             }
-            let is_published = self.try_publish(txn, data, current.version).await?;
+            let is_published = self.try_publish(txn, data, &current).await?;
             if is_published {
                 return Ok(());
             }
@@ -356,7 +378,7 @@ impl<T, C> ConfigStore<T, C> {
     async fn try_stage(&self, data: &Bytes) -> Result<bool> {
         self.sync().await?;
         // Without this child, the servers could delete a container at the end of the rollout.
-        self.zk.ensure(self.history_path()).await?;
+        self.zk.ensure(self.revisions().directory()).await?;
         let staged = self.zk.get_acl(self.staged_path()).into_future();
         let mut txn = self.zk.txn();
         if let Some((staged_acl, _)) = staged.optional().await? {
@@ -382,7 +404,7 @@ impl<T, C> ConfigStore<T, C> {
         };
         // After the write, the zxid of the value no longer identifies an empty revision.
         if current.data.len() > INLINE_REVISION_BYTES_MAX
-            && let Err(error) = self.complete_history().await
+            && let Err(error) = self.revisions().complete().await
         {
             warn!(path = self.path, %error, "the newest revision may stay empty");
         }
@@ -390,11 +412,14 @@ impl<T, C> ConfigStore<T, C> {
         Ok(txn.op(rewrite.version(current.stat.version)))
     }
 
-    /// Commits `txn` together with the value, if the value still has this version. Returns `false`
-    /// if the caller must try again.
-    async fn try_publish(&self, txn: Txn, data: &[u8], version: i32) -> Result<bool> {
-        let txn = txn.op(self.zk.set(&*self.path, data).version(version));
-        let refusal = match self.try_commit_with_revision(txn.clone(), data).await {
+    /// Commits `txn` together with the value, if its znode has not changed since `current`.
+    /// Returns `false` if the caller must try again.
+    async fn try_publish(&self, txn: Txn, data: &[u8], current: &Stat) -> Result<bool> {
+        let txn = txn.op(self.zk.set(&*self.path, data).version(current.version));
+        let refusal = match self
+            .try_commit_with_revision(txn.clone(), data, current)
+            .await
+        {
             Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => error,
             result => return result,
         };
@@ -409,82 +434,41 @@ impl<T, C> ConfigStore<T, C> {
         Ok(is_published)
     }
 
-    async fn try_commit_with_revision(&self, mut txn: Txn, data: &[u8]) -> Result<bool> {
-        let Some(revisions) = self.complete_history().await? else {
+    async fn try_commit_with_revision(
+        &self,
+        mut txn: Txn,
+        data: &[u8],
+        current: &Stat,
+    ) -> Result<bool> {
+        let Some(revisions) = self.revisions().complete().await? else {
             // This persistent child also keeps the servers from deleting a path that is a
             // container.
-            self.zk.ensure(self.history_path()).await?;
+            self.zk.ensure(self.revisions().directory()).await?;
             return Ok(false);
         };
 
+        if current.data_length == 0 && !revisions.is_empty() {
+            // The value was deleted. This write keeps clients from starting with its revisions.
+            txn = txn.set(self.revisions().directory(), "");
+        }
+
         let is_inline = data.len() <= INLINE_REVISION_BYTES_MAX;
-        let prefix = child_path(&self.history_path(), REVISION_PREFIX);
+        let prefix = self.revisions().revision_prefix();
         let zk = self.zk.with_derived_acl().await?;
         let revision = zk.create(prefix, if is_inline { data } else { &[] });
         let excess = revisions.len().saturating_sub(REVISIONS_MAX - 1);
         for number in revisions.into_iter().take(excess.min(REVISIONS_MAX)) {
-            txn = txn.delete(self.revision_path(number));
+            txn = txn.delete(self.revisions().revision_path(number));
         }
 
         let is_published = try_commit(txn.op(revision.sequential())).await?;
         if is_published && !is_inline {
-            let completed = self.complete_history().await;
+            let completed = self.revisions().complete().await;
             if let Err(error) = completed {
                 warn!(path = self.path, %error, "the next publisher must fill the newest revision");
             }
         }
         Ok(is_published)
-    }
-
-    /// Fills the newest revision if it is empty. Returns the numbers of all revisions.
-    async fn complete_history(&self) -> Result<Option<Vec<i32>>> {
-        let revisions = self.list_revisions().await?;
-        if let Some(&newest) = revisions.iter().flatten().next_back() {
-            match self.read_revision(newest).await {
-                Ok(node) if node.stat.data_length == 0 => {
-                    try_commit(self.zk.txn().set(self.revision_path(newest), node.data)).await?;
-                }
-                Err(error) if !matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NoAuth) => {
-                    return Err(error.into());
-                }
-                _ => {}
-            }
-        }
-        Ok(revisions)
-    }
-
-    /// Reads a revision. An empty one gets the current value, if one transaction has written both.
-    async fn read_revision(&self, number: i32) -> zk_client::Result<Node> {
-        let mut node = self.zk.get(self.revision_path(number)).await?;
-        if node.data.is_empty() {
-            let current = self.zk.get(&*self.path).await?;
-            if current.stat.mzxid != node.stat.czxid {
-                // The next publisher has filled the revision meanwhile.
-                return self.zk.get(self.revision_path(number)).await;
-            }
-            node.data = current.data;
-        }
-        Ok(node)
-    }
-
-    /// Returns the sorted numbers, or `None` if there is no history.
-    async fn list_revisions(&self) -> Result<Option<Vec<i32>>> {
-        let children = self.zk.children(self.history_path()).optional().await?;
-        let Some(children) = children else {
-            return Ok(None);
-        };
-        let names = children.names.iter();
-        let mut numbers: Vec<_> = names
-            .filter_map(|name| self.revision_number(name))
-            .collect();
-        numbers.sort_unstable();
-        Ok(Some(numbers))
-    }
-
-    /// Parses the name of a revision. Returns `None` for any other znode, such as `v-7`.
-    fn revision_number(&self, name: &str) -> Option<i32> {
-        let number = name.strip_prefix(REVISION_PREFIX)?.parse().ok()?;
-        self.revision_path(number).ends_with(name).then_some(number)
     }
 
     async fn is_staged(&self) -> Result<bool> {
@@ -499,12 +483,11 @@ impl<T, C> ConfigStore<T, C> {
         Ok(())
     }
 
-    fn history_path(&self) -> String {
-        child_path(&self.path, HISTORY_NODE)
-    }
-
-    fn revision_path(&self, number: i32) -> String {
-        format!("{}/{REVISION_PREFIX}{number:010}", self.history_path())
+    fn revisions(&self) -> History<'_> {
+        History {
+            zk: &self.zk,
+            path: &self.path,
+        }
     }
 
     fn staged_path(&self) -> String {
@@ -515,11 +498,4 @@ impl<T, C> ConfigStore<T, C> {
 /// Applies a transaction exactly once. Returns `false` if another client has written first.
 async fn try_commit(txn: Txn) -> Result<bool> {
     is_applied(txn.commit_once_without_results().await)
-}
-
-fn check_not_empty(data: &[u8]) -> Result<(), CodecError> {
-    match data {
-        [] => Err(CodecError::new("a configuration needs at least one byte")),
-        _ => Ok(()),
-    }
 }

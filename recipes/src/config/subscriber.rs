@@ -2,15 +2,14 @@
 //!
 //! One cache follows the published and the staged value, so a promotion appears as one change. A
 //! task decodes and checks both values, and gives only a valid one to the readers. So a wrong
-//! publication cannot stop a running program. With a local file, it cannot prevent a start either.
+//! publication cannot stop a running program. It cannot prevent a start either, because a new
+//! client then reads the history or its local file.
 //!
 //! Each client computes from its name whether it takes part in a rollout. So the publisher needs no
 //! list of the clients.
 
-use std::collections::hash_map::DefaultHasher;
 use std::convert::Infallible;
 use std::fmt;
-use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,16 +22,19 @@ use tokio::runtime::{self, RuntimeFlavor};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
-use zk_client::{CodecError, Decoder, Handle, Json};
+use zk_client::{AsHandle, CodecError, Decoder, Handle, Json};
 
+use super::history::History;
 use super::staged::StagedValue;
 use super::{STAGED_NODE, local_file};
-use crate::cache::local_copy::{CopyState, CopyStatus, LocalCopy, is_connected};
+use crate::cache::local_copy::{CopyState, CopyStatus, LocalCopy};
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Snapshot, ZnodeCache};
-use crate::error::{Error, Result};
+use crate::error::{BoxError, Error, Result};
 use crate::guard::lock_metrics::add_to_gauge;
 use crate::layout::child_path;
 use crate::support::arguments::check_path;
+use crate::support::attempts::while_connected;
+use crate::support::hash::stable_hash;
 use crate::support::options::options;
 use crate::support::stream::named_stream;
 
@@ -41,8 +43,12 @@ options! {
     ConfigOptions<C = Json> {
         /// Sets a local file for the last valid value. If a program starts while no server is
         /// reachable, it uses this value until it reaches one. An existing file keeps its mode, and
-        /// a new file gets the mode 600. Default: none.
+        /// a new file gets the mode 600. If the value is deleted, the client adds `.deleted` to the
+        /// name of the file. Default: none.
         file(impl Into<PathBuf>) in Some: Option<PathBuf> = None;
+        /// Sets whether a new [`Config`] that finds an invalid value starts with the newest valid
+        /// one in the history. Default: `true`.
+        history(bool): bool = true;
         /// Sets how long a new [`Config`] without a connection waits before it uses the file.
         /// Default: 3 seconds.
         server_wait(Duration): Duration = Duration::from_secs(3), as "humantime_serde";
@@ -53,12 +59,12 @@ options! {
 }
 
 impl<C> ConfigOptions<C> {
-    /// Adds a check for each decoded value. If the check rejects a value, it returns the reason.
-    /// Call this after [`codec`](ConfigOptions::codec). A closure must name the type of its
-    /// argument, as in `|limit: &u32|`.
-    pub fn check<T>(
+    /// Adds a check for each decoded value. If the check rejects a value, it returns the reason as
+    /// any error or as a text. Call this after [`codec`](ConfigOptions::codec). A closure must name
+    /// the type of its argument, as in `|limit: &u32|`.
+    pub fn check<T, E: Into<BoxError>>(
         self,
-        check: impl Fn(&T) -> Result<(), String>,
+        check: impl Fn(&T) -> Result<(), E>,
     ) -> ConfigOptions<impl Decoder<T>>
     where
         C: Decoder<T>,
@@ -73,7 +79,12 @@ struct CheckedDecoder<D, F> {
     check: F,
 }
 
-impl<T, D: Decoder<T>, F: Fn(&T) -> Result<(), String>> Decoder<T> for CheckedDecoder<D, F> {
+impl<T, D, F, E> Decoder<T> for CheckedDecoder<D, F>
+where
+    D: Decoder<T>,
+    F: Fn(&T) -> Result<(), E>,
+    E: Into<BoxError>,
+{
     fn decode(&self, data: &[u8]) -> Result<T, CodecError> {
         let value = self.decoder.decode(data)?;
         (self.check)(&value).map_err(CodecError::new)?;
@@ -92,6 +103,10 @@ type ValueDecoder<T> = Box<dyn Decoder<T> + Send + Sync>;
 /// warning and keeps the last valid value. It also keeps this value while there is no connection,
 /// while it may not read the znode, and after the znode was deleted. Instead of an invalid staged
 /// value, it uses the published one.
+///
+/// A new `Config` that finds an invalid value starts with the last valid one, from the
+/// [history](ConfigOptions::history) or from its [file](ConfigOptions::file). It never starts with
+/// a value that was deleted.
 ///
 /// Clones are cheap. Each clone records separately which values it has [seen](Self::changed).
 ///
@@ -131,7 +146,7 @@ impl<T: Send + Sync + 'static> Config<T> {
     /// Starts to follow the JSON value at `path`. If the path is invalid, the first wait returns an
     /// error.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self
     where
         T: DeserializeOwned,
     {
@@ -141,12 +156,12 @@ impl<T: Send + Sync + 'static> Config<T> {
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options<C: Decoder<T> + Send + Sync + 'static>(
-        zk: &Handle,
+        zk: &impl AsHandle,
         path: impl Into<String>,
         options: ConfigOptions<C>,
     ) -> Self {
         let (options, decoder) = options.split_codec();
-        Self::start(zk, path.into(), options, Box::new(decoder))
+        Self::start(zk.as_handle(), path.into(), options, Box::new(decoder))
     }
 
     fn start(
@@ -164,6 +179,7 @@ impl<T: Send + Sync + 'static> Config<T> {
                 is_counted_as_stale: false,
                 states,
                 current_data: None,
+                file_data: None,
                 published: None,
                 staged: None,
             };
@@ -178,9 +194,9 @@ impl<T: Send + Sync + 'static> Config<T> {
     /// Waits until a value is published and the client has read it from a server. Returns that
     /// value.
     ///
-    /// This returns a [stale](Self::is_stale) value, the last valid one, in two cases: the
-    /// published value is invalid or deleted, or there is a [file](ConfigOptions::file) and no
-    /// server is reachable.
+    /// This returns a [stale](Self::is_stale) value, the last valid one, in three cases: the
+    /// published value is invalid, it was deleted after this `Config` had read it, or there is a
+    /// [file](ConfigOptions::file) and no server is reachable.
     ///
     /// # Errors
     /// [`Error::Codec`] if the published value is invalid and there is no earlier one.
@@ -200,7 +216,8 @@ impl<T: Send + Sync + 'static> Config<T> {
     }
 
     /// Whether [`current`](Self::current) may differ from the value on the servers. The client then
-    /// has no connection or may not read the value, or the value is invalid or deleted.
+    /// has no connection or may not read the value, or the value is invalid or deleted. A staged
+    /// value that this client has refused counts too.
     #[must_use]
     pub fn is_stale(&self) -> bool {
         self.0.is_stale()
@@ -239,6 +256,8 @@ struct ConfigUpdater<T> {
     states: watch::Sender<CopyState<Option<Arc<T>>>>,
     /// The bytes of the value that the readers have.
     current_data: Option<Bytes>,
+    /// The bytes that this client has last written to the file.
+    file_data: Option<Bytes>,
     /// The last valid published value.
     published: Option<ValidatedConfig<T>>,
     /// The staged value that this client uses instead.
@@ -257,7 +276,7 @@ impl<T> ConfigUpdater<T> {
         self.count_as_stale(true);
         let scope = CacheScope::NodeAndChild(STAGED_NODE);
         let mut cache = ZnodeCache::start(zk, self.path.clone(), scope, CacheOptions::default());
-        if !is_connected(zk.state()) {
+        if !zk.is_connected() {
             // The file may be outdated, so a server comes first. The loop reports any failure.
             let _synced = timeout(self.options.server_wait, cache.wait_until_synced()).await;
         }
@@ -267,10 +286,11 @@ impl<T> ConfigUpdater<T> {
             let CopyState { value, status, .. } = cache.states.borrow_and_update().clone();
             match status {
                 CopyStatus::Ended(error) => return Err(error),
-                _ if self.options.file.is_some() && !is_connected(zk.state()) => {
-                    self.fall_back(CopyStatus::Loading).await;
+                _ if self.options.file.is_some() && !zk.is_connected() => {
+                    self.read_file().await;
+                    self.fall_back(CopyStatus::Loading);
                 }
-                CopyStatus::Synced { .. } => self.on_snapshot(&value, status).await,
+                CopyStatus::Synced { .. } => self.on_snapshot(zk, &value, status).await,
                 CopyStatus::Failed(_) => {
                     self.read_file().await;
                     self.publish(status);
@@ -285,16 +305,18 @@ impl<T> ConfigUpdater<T> {
         }
     }
 
-    async fn on_snapshot(&mut self, snapshot: &Snapshot, status: CopyStatus) {
-        self.staged = self.decode_staged(snapshot);
+    async fn on_snapshot(&mut self, zk: &Handle, snapshot: &Snapshot, mut status: CopyStatus) {
+        let staged = self.decode_staged(snapshot);
+        if let (Err(_), CopyStatus::Synced { is_partial, .. }) = (&staged, &mut status) {
+            // Otherwise the client would look like a healthy part of the rollout.
+            *is_partial = true;
+        }
+        self.staged = staged.unwrap_or(None);
         // If the client created this znode only as the parent of the others, it has no data yet.
         let data = snapshot.get(&self.path).map(|node| node.data().clone());
         let data = data.filter(|data| !data.is_empty());
-        if data.is_none() && self.published.is_some() {
-            warn!(
-                path = self.path,
-                "ignoring an empty or deleted configuration"
-            );
+        if data.is_none() {
+            self.on_deleted().await;
         }
         match data.map(|data| self.decode(&self.path, data)) {
             Some(Ok(value)) => {
@@ -303,14 +325,84 @@ impl<T> ConfigUpdater<T> {
                 self.publish(status);
             }
             _ if self.staged.is_some() => self.publish(status),
-            Some(Err(error)) => self.fall_back(CopyStatus::Failed(error)).await,
-            None => self.fall_back(status).await,
+            Some(Err(error)) => {
+                if self.published.is_none() {
+                    self.restore_last_valid(zk).await;
+                }
+                self.fall_back(CopyStatus::Failed(error));
+            }
+            None => self.fall_back(status),
         }
     }
 
-    /// Lets readers start with the last valid value. Without one, they get the status `otherwise`.
-    async fn fall_back(&mut self, otherwise: CopyStatus) {
+    /// Keeps the value for the running program, but not for its next start.
+    async fn on_deleted(&mut self) {
+        if self.published.is_some() {
+            warn!(
+                path = self.path,
+                "ignoring an empty or deleted configuration"
+            );
+        }
+        let Some(file) = &self.options.file else {
+            return;
+        };
+        self.file_data = None;
+        match local_file::mark_deleted(file).await {
+            Ok(Some(copy)) => warn!(
+                path = self.path,
+                copy = %copy.display(),
+                "the configuration is deleted; to restore it, publish the content of the copy"
+            ),
+            Ok(None) => {}
+            Err(error) => warn!(
+                path = %file.display(),
+                %error,
+                "cannot rename the file of a deleted configuration; a later start may use it"
+            ),
+        }
+    }
+
+    /// Finds the value that the clients use which have run since before the invalid one.
+    async fn restore_last_valid(&mut self, zk: &Handle) {
         self.read_file().await;
+        if self.options.history {
+            match while_connected(zk, self.read_history(zk)).await {
+                Ok(Some(value)) => {
+                    self.write_file(&value.data).await;
+                    self.published = Some(value);
+                }
+                Ok(None) => {}
+                Err(error) => warn!(path = self.path, %error, "cannot read the history"),
+            }
+        }
+        if self.published.is_some() {
+            warn!(
+                path = self.path,
+                "starting with the last valid configuration; publish a valid one"
+            );
+        }
+    }
+
+    /// Returns the newest valid revision, unless the value from the file may be newer. That is so
+    /// if the history lacks this value, because somebody has written it directly.
+    async fn read_history(&self, zk: &Handle) -> Result<Option<ValidatedConfig<T>>> {
+        let history = History {
+            zk,
+            path: &self.path,
+        };
+        if let Some(own) = &self.published {
+            let same = history.find_newest(|data| (*data == own.data).then_some(()));
+            if same.await?.is_none() {
+                return Ok(None);
+            }
+        }
+        let directory = history.directory();
+        let decode = |data: &Bytes| self.decode(&directory, data.clone()).ok();
+        history.find_newest(decode).await
+    }
+
+    /// Lets readers start with the last valid value. Without one, they get the status `otherwise`.
+    fn fall_back(&mut self, otherwise: CopyStatus) {
         if self.staged.is_some() || self.published.is_some() {
             self.publish(CopyStatus::Fallback);
         } else {
@@ -346,29 +438,25 @@ impl<T> ConfigUpdater<T> {
         self.is_counted_as_stale = is_stale;
     }
 
-    /// Returns the staged value if it applies to this client and is valid.
-    fn decode_staged(&self, snapshot: &Snapshot) -> Option<ValidatedConfig<T>> {
+    /// Returns the staged value if it applies to this client. Logs a warning if it is invalid.
+    fn decode_staged(&self, snapshot: &Snapshot) -> Result<Option<ValidatedConfig<T>>> {
         let path = child_path(&self.path, STAGED_NODE);
-        let node = snapshot.get(&path)?;
-        let staged = match StagedValue::decode(node.data()) {
-            Ok(staged) => staged,
-            Err(error) => {
-                warn!(path, %error, "ignoring an invalid rollout");
-                return None;
-            }
+        let Some(node) = snapshot.get(&path) else {
+            return Ok(None);
         };
+        let staged = StagedValue::decode(node.data())
+            .inspect_err(|error| warn!(path, %error, "ignoring an invalid rollout"))?;
         if !self.is_in_rollout(node.stat().czxid.0, staged.share) {
-            return None;
+            return Ok(None);
         }
-        self.decode(&path, staged.data).ok()
+        self.decode(&path, staged.data).map(Some)
     }
 
     /// Whether this client is among the `share` of clients that use the staged value. Each rollout
     /// selects other clients. When the share grows, the selected clients stay selected.
     fn is_in_rollout(&self, rollout: i64, share: f64) -> bool {
-        let mut hasher = DefaultHasher::new();
-        (&self.options.client, rollout).hash(&mut hasher);
-        let fraction = f64::from((hasher.finish() >> 32) as u32) / f64::from(u32::MAX);
+        let hash = stable_hash(self.options.client.bytes().chain(rollout.to_be_bytes()));
+        let fraction = f64::from((hash >> 32) as u32) / f64::from(u32::MAX);
         fraction < share || share >= 1.0
     }
 
@@ -386,17 +474,19 @@ impl<T> ConfigUpdater<T> {
             .inspect_err(|error| warn!(path, %error, "ignoring an invalid configuration"))
     }
 
-    /// Stores a published value in the file, unless the value is the same as before.
-    async fn write_file(&self, data: &Bytes) {
+    /// Stores a published value in the file, unless the file already has it.
+    async fn write_file(&mut self, data: &Bytes) {
         let Some(path) = &self.options.file else {
             return;
         };
-        if self.published.as_ref().is_some_and(|old| old.data == data) {
+        if self.file_data.as_ref() == Some(data) {
             return;
         }
-        let written = local_file::write(path, data.clone()).await;
-        if let Err(error) = written {
-            warn!(path = %path.display(), %error, "cannot keep the configuration in the file");
+        match local_file::write(path, data.clone()).await {
+            Ok(()) => self.file_data = Some(data.clone()),
+            Err(error) => {
+                warn!(path = %path.display(), %error, "cannot keep the configuration in the file");
+            }
         }
     }
 

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex};
 use rand::RngExt;
 use serde_json::Value;
 use tracing::warn;
-use zk_client::{Handle, Zxid};
+use zk_client::{AsHandle, Zxid};
 
 use super::registry::read_instance;
 use super::share_of;
@@ -128,13 +128,13 @@ pub struct Ddns {
 impl Ddns {
     /// Starts to follow the services below `base`.
     #[must_use]
-    pub fn new(zk: &Handle, base: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, base: impl Into<String>) -> Self {
         Self::with_options(zk, base, DdnsOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_options(zk: &Handle, base: impl Into<String>, options: DdnsOptions) -> Self {
+    pub fn with_options(zk: &impl AsHandle, base: impl Into<String>, options: DdnsOptions) -> Self {
         let base = base.into();
         let check = match options.records_max {
             Some(0) => Err(invalid_argument("records_max", 0, "at least 1")),
@@ -146,7 +146,7 @@ impl Ddns {
         }));
         let cache = match check {
             Ok(()) => Ok(ZnodeCache::with_index(
-                zk,
+                zk.as_handle(),
                 base,
                 CacheScope::Tree,
                 names.clone(),

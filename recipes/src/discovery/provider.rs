@@ -5,12 +5,13 @@
 //! as much as its strategy.
 //!
 //! A crashed instance stays registered until its session expires. So the table also counts the
-//! failures that users report, and leaves out a failing instance for a while.
+//! consecutive failures that users report, and leaves out a failing instance for a while. A count
+//! of all failures would also leave out healthy instances, in place of the broken one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Deref;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -33,9 +34,10 @@ use crate::support::options::options;
 options! {
     /// Options of a [`Provider`].
     ProviderOptions {
-        /// Sets the number of failures after which an instance is not used for a while. Default: 2.
+        /// Sets the number of consecutive failures after which an instance is not used for a while.
+        /// A [`Chosen`] that is dropped without a failure resets the count. Default: 2.
         failures_max(u32): u32 = 2;
-        /// Sets how long a failed instance is not used. The time starts with its first failure.
+        /// Sets how long a failed instance is not used. The time starts with its last failure.
         /// Default: `30s`.
         cooldown(Duration): Duration = Duration::from_secs(30), as "humantime_serde";
         /// Sets the largest share of the instances that are left out because of failures. If more
@@ -157,7 +159,11 @@ impl<P: DeserializeOwned> Provider<P> {
         let candidate = self.strategy.choose(&table.candidates)?.clone();
         candidate.user_count.fetch_add(1, Ordering::Relaxed);
         let table = Arc::downgrade(&self.table);
-        Some(Chosen { candidate, table })
+        Some(Chosen {
+            candidate,
+            table,
+            has_failed: AtomicBool::new(false),
+        })
     }
 }
 
@@ -180,6 +186,7 @@ impl<P> fmt::Debug for Provider<P> {
 }
 
 /// An instance that a [`Provider`] has chosen. It counts as in use until you drop this value.
+/// The use then counts as a success, unless you have called [`failed`](Self::failed).
 ///
 /// ```
 /// # use zk_recipes::{discovery::*, *};
@@ -197,11 +204,13 @@ impl<P> fmt::Debug for Provider<P> {
 pub struct Chosen<P = Value> {
     candidate: Candidate<P>,
     table: Weak<Mutex<InstanceTable<P>>>,
+    has_failed: AtomicBool,
 }
 
 impl<P> Chosen<P> {
     /// Reports that the use of the instance has failed.
     pub fn failed(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
         if let Some(table) = self.table.upgrade() {
             lock_index(&table).on_failure(&self.candidate);
         }
@@ -219,6 +228,11 @@ impl<P> Deref for Chosen<P> {
 impl<P> Drop for Chosen<P> {
     fn drop(&mut self) {
         self.candidate.user_count.fetch_sub(1, Ordering::Relaxed);
+        if !*self.has_failed.get_mut()
+            && let Some(table) = self.table.upgrade()
+        {
+            lock_index(&table).on_success(&self.candidate);
+        }
     }
 }
 
@@ -229,7 +243,7 @@ struct InstanceTable<P> {
     /// The instances that are in service and not excluded, in order.
     candidates: Vec<Candidate<P>>,
     /// Contains only instances that are in service.
-    failures: BTreeMap<Arc<str>, RecentFailures>,
+    failures: BTreeMap<Arc<str>, ConsecutiveFailures>,
     /// The instances that are left out because of their failures.
     excluded: BTreeSet<Arc<str>>,
     /// The time from which `excluded` is outdated.
@@ -241,11 +255,18 @@ struct KnownInstance<P> {
     is_in_service: bool,
 }
 
-/// The failures of an instance in its present cooldown.
-#[derive(Clone, Copy)]
-struct RecentFailures {
+/// The failures of an instance since its last success or cooldown.
+#[derive(Clone, Copy, Default)]
+struct ConsecutiveFailures {
     count: u32,
-    cooldown_end: Instant,
+    /// `None` while the count is below its limit.
+    cooldown_end: Option<Instant>,
+}
+
+impl ConsecutiveFailures {
+    fn is_cooldown_over(&self) -> bool {
+        self.cooldown_end.is_some_and(|end| end <= now())
+    }
 }
 
 impl<P: DeserializeOwned + Send + Sync> CacheIndex for InstanceTable<P> {
@@ -285,40 +306,48 @@ impl<P: DeserializeOwned + Send + Sync> CacheIndex for InstanceTable<P> {
 
 impl<P> InstanceTable<P> {
     fn on_failure(&mut self, failed: &Candidate<P>) {
-        let Some(known) = self.instances.get(&failed.name) else {
-            return;
-        };
-        // A failure does not count against a later registration with the same id.
-        let is_same_registration = Arc::ptr_eq(&known.candidate.user_count, &failed.user_count);
-        if !known.is_in_service || !is_same_registration {
+        if !self.is_in_service(failed) {
             return;
         }
-
-        let mut failures = match self.failures.get(&failed.name) {
-            Some(earlier) if earlier.cooldown_end > now() => *earlier,
-            _ => RecentFailures {
-                count: 0,
-                cooldown_end: now() + self.options.cooldown.min(DURATION_MAX),
-            },
-        };
+        let failures = self.failures.entry(Arc::clone(&failed.name)).or_default();
+        if failures.is_cooldown_over() {
+            *failures = ConsecutiveFailures::default();
+        }
         failures.count = failures.count.saturating_add(1);
-        self.failures.insert(Arc::clone(&failed.name), failures);
-        self.review_at = Some(now());
+        if failures.count >= self.options.failures_max {
+            failures.cooldown_end = Some(now() + self.options.cooldown.min(DURATION_MAX));
+            self.review_at = Some(now());
+        }
+    }
+
+    /// A cooldown continues, because the use may have begun before the failures.
+    fn on_success(&mut self, used: &Candidate<P>) {
+        let failures = self.failures.get(&used.name);
+        let is_counting = failures.is_some_and(|failures| failures.cooldown_end.is_none());
+        if is_counting && self.is_in_service(used) {
+            self.failures.remove(&used.name);
+        }
+    }
+
+    /// The result of a use does not count for a later registration with the same id.
+    fn is_in_service(&self, used: &Candidate<P>) -> bool {
+        self.instances.get(&used.name).is_some_and(|known| {
+            known.is_in_service && Arc::ptr_eq(&known.candidate.user_count, &used.user_count)
+        })
     }
 
     /// Leaves out the failed instances, beginning with the one that failed last.
     fn exclude_failed_instances(&mut self) {
         self.failures
-            .retain(|_, failures| failures.cooldown_end > now());
-        self.review_at = self
+            .retain(|_, failures| !failures.is_cooldown_over());
+        let mut failed: Vec<_> = self
             .failures
-            .values()
-            .map(|failures| failures.cooldown_end)
-            .min();
+            .iter()
+            .filter_map(|(name, failures)| Some((name, failures.cooldown_end?)))
+            .collect();
+        failed.sort_by_key(|(_, cooldown_end)| *cooldown_end);
+        self.review_at = failed.first().map(|(_, cooldown_end)| *cooldown_end);
 
-        let mut failed: Vec<_> = self.failures.iter().collect();
-        failed.retain(|(_, failures)| failures.count >= self.options.failures_max);
-        failed.sort_by_key(|(_, failures)| failures.cooldown_end);
         let in_service_count = self.candidates.len() + self.excluded.len();
         let excluded_max = share_of(in_service_count, self.options.failed_share_max);
         let newest = failed.into_iter().rev().take(excluded_max);

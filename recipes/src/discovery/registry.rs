@@ -25,7 +25,7 @@ use serde_json::Value;
 use tokio::task::coop::consume_budget;
 use tracing::warn;
 use zk_client::__private::AclRule;
-use zk_client::{Codec, ErrorKind, Handle, Json};
+use zk_client::{AsHandle, Codec, ErrorKind, Handle, Json};
 use zk_proto::path::parent_of;
 
 use super::{Provider, ProviderOptions, Registration, RoundRobin, Strategy};
@@ -74,10 +74,10 @@ impl<P> Clone for Registry<P> {
 impl<P> Registry<P> {
     /// Returns the services below `base`. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, base: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, base: impl Into<String>) -> Self {
         let base = base.into();
         Self {
-            zk: zk.for_recipe(&base, AclRule::Directory),
+            zk: zk.as_handle().for_recipe(&base, AclRule::Directory),
             base,
             payload: PhantomData,
         }

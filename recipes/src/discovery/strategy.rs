@@ -84,7 +84,8 @@ pub trait Strategy<P>: Send + Sync {
     fn choose<'a>(&self, candidates: &'a [Candidate<P>]) -> Option<&'a Candidate<P>>;
 }
 
-/// Uses the instances one after the other.
+/// Uses the instances one after the other. It begins at a random one, so that callers which start
+/// together do not all choose the same instance.
 ///
 /// ```
 /// # use zk_recipes::{discovery::*, *};
@@ -94,9 +95,16 @@ pub trait Strategy<P>: Send + Sync {
 /// let web = registry.provider_with_options("web", strategy, ProviderOptions::default());
 /// # Ok(()) });
 /// ```
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct RoundRobin {
     next: AtomicUsize,
+}
+
+impl Default for RoundRobin {
+    fn default() -> Self {
+        let first = usize::from(rand::random::<u16>());
+        Self { next: first.into() }
+    }
 }
 
 impl<P> Strategy<P> for RoundRobin {
@@ -284,7 +292,7 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use std::collections::{BTreeMap, BTreeSet};
 
     use super::*;
 
@@ -334,14 +342,25 @@ mod tests {
     fn each_strategy_distributes_uses_by_its_rule() {
         let three = candidates(&[2, 0, 0]);
         let round_robin = count_choices(&RoundRobin::default(), &three);
-        assert_eq!(
-            round_robin.into_values().collect::<Vec<_>>(),
-            [334, 333, 333]
-        );
+        assert!(round_robin.values().all(|count| matches!(count, 333 | 334)));
         assert_eq!(count_choices(&Random, &three).len(), 3);
         assert_eq!(count_choices(&Sticky::new(Random), &three).len(), 1);
         let idle = count_choices(&LeastLoaded, &three);
         assert_eq!(idle.into_keys().collect::<Vec<_>>(), [1, 2]);
+    }
+
+    #[test]
+    fn new_callers_begin_at_different_instances() {
+        let four = candidates(&[0; 4]);
+        let first_choice = |_| {
+            RoundRobin::default()
+                .choose(&four)
+                .unwrap()
+                .instance
+                .payload
+        };
+        let chosen: BTreeSet<_> = (0..200).map(first_choice).collect();
+        assert_eq!(chosen.len(), 4);
     }
 
     #[test]

@@ -21,7 +21,7 @@ use sync_wrapper::SyncWrapper;
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
-use zk_client::{ErrorKind, Handle, IntoData, Outcome};
+use zk_client::{AsHandle, ErrorKind, IntoData, Outcome};
 
 use crate::error::{Error, LossReason, Result};
 use crate::guard::guard;
@@ -66,19 +66,22 @@ pub enum Role {
 impl LeaderLatch {
     /// Returns a candidate with an id. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>, id: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>, id: impl Into<String>) -> Self {
         Self::with_options(zk, path, id, LockOptions::default())
     }
 
     /// Like [`new`](Self::new), with options. The id replaces [`LockOptions::data`].
     #[must_use]
     pub fn with_options(
-        zk: &Handle,
+        zk: &impl AsHandle,
         path: impl Into<String>,
         id: impl Into<String>,
         options: LockOptions,
     ) -> Self {
-        Self(LockQueue::new(zk, path, options.data(id)).for_resource(Resource::Leadership))
+        Self(
+            LockQueue::new(zk.as_handle(), path, options.data(id))
+                .for_resource(Resource::Leadership),
+        )
     }
 
     /// Waits until this candidate is the leader.
@@ -110,12 +113,13 @@ impl LeaderLatch {
     /// time has passed.
     ///
     /// # Errors
-    /// As [`Mutex::lock`](crate::Mutex::lock).
+    /// [`Error::NotConnected`] if the time passes and the client has no connection.
+    /// Otherwise as [`Mutex::lock`](crate::Mutex::lock).
     ///
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn campaign_timeout(&self, timeout: Duration) -> Result<Option<LeaderGuard>> {
-        with_timeout(timeout, self.campaign()).await
+        with_timeout(&self.0.zk, timeout, self.campaign()).await
     }
 
     /// Takes part in the election until the returned value is dropped. After a lost leadership, the

@@ -7,7 +7,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use zk_client::Handle;
+use zk_client::AsHandle;
 
 use crate::error::Result;
 use crate::guard::lock_metrics::record_lock_times;
@@ -45,20 +45,20 @@ impl LeaderSelector {
     /// Returns a candidate with an id. This sends no request. If the path is invalid,
     /// [`run`](Self::run) returns an error.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>, id: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>, id: impl Into<String>) -> Self {
         Self::with_options(zk, path, id, LockOptions::default())
     }
 
     /// Like [`new`](Self::new), with options. The id replaces [`LockOptions::data`].
     #[must_use]
     pub fn with_options(
-        zk: &Handle,
+        zk: &impl AsHandle,
         path: impl Into<String>,
         id: impl Into<String>,
         options: LockOptions,
     ) -> Self {
         Self {
-            lock_queue: LockQueue::new(zk, path, options.data(id))
+            lock_queue: LockQueue::new(zk.as_handle(), path, options.data(id))
                 .for_resource(Resource::Leadership),
             pause: Duration::ZERO,
         }

@@ -5,7 +5,7 @@
 //! the view watches the directory instead.
 
 use futures::stream;
-use zk_client::{Handle, OneShot};
+use zk_client::{AsHandle, Handle, OneShot};
 
 use crate::error::Result;
 use crate::layout::{ContenderQueue, child_path};
@@ -40,9 +40,9 @@ named_stream! {
 impl LeaderView {
     /// Returns a view of the election or lock in a directory. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         Self {
-            zk: zk.retrying(),
+            zk: zk.as_handle().retrying(),
             directory: path.into(),
         }
     }

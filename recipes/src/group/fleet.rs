@@ -22,7 +22,7 @@ use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 use zk_client::__private::{AclRule, ValueNode};
-use zk_client::{ErrorKind, Handle, IntoData};
+use zk_client::{AsHandle, ErrorKind, Handle, IntoData};
 
 use super::PersistentNode;
 use crate::cache::{CachedNode, Change, ChildrenCache, Snapshot};
@@ -69,16 +69,20 @@ pub struct Fleet {
 impl Fleet {
     /// Returns the fleet at `path`. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         Self::with_options(zk, path, FleetOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_options(zk: &Handle, path: impl Into<String>, options: FleetOptions) -> Self {
+    pub fn with_options(
+        zk: &impl AsHandle,
+        path: impl Into<String>,
+        options: FleetOptions,
+    ) -> Self {
         let path = path.into();
         Self {
-            zk: zk.for_recipe(&path, AclRule::Directory),
+            zk: zk.as_handle().for_recipe(&path, AclRule::Directory),
             path,
             options,
         }

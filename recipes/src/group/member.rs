@@ -4,7 +4,7 @@
 //! children. The servers delete the znode of a member whose session expires, so the members need no
 //! heartbeats of their own.
 
-use zk_client::{Handle, IntoData};
+use zk_client::{AsHandle, Handle, IntoData};
 
 use super::PersistentNode;
 use crate::cache::ChildrenCache;
@@ -30,9 +30,9 @@ pub struct Group {
 impl Group {
     /// Returns the group at `path`. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         Self {
-            zk: zk.clone(),
+            zk: zk.as_handle().clone(),
             path: path.into(),
         }
     }

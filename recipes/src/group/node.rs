@@ -3,7 +3,7 @@
 //! An ephemeral znode shows that its owner is alive, but it also disappears if a living owner loses
 //! its session. So a task watches the znode and recreates it. [`KeepAliveNode`] has the algorithm.
 
-use zk_client::{Handle, IntoData, Parents, Stat};
+use zk_client::{AsHandle, Handle, IntoData, Parents, Stat};
 
 use crate::error::{Error, Result};
 use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
@@ -45,7 +45,7 @@ pub struct PersistentNode(pub(super) KeepAliveNode);
 
 impl PersistentNode {
     /// Starts to create the znode. If the path is invalid, the first wait returns an error.
-    pub fn new(zk: &Handle, path: impl Into<String>, data: impl IntoData) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>, data: impl IntoData) -> Self {
         Self::with_options(zk, path, data, PersistentNodeOptions::default())
     }
 
@@ -55,12 +55,12 @@ impl PersistentNode {
         reason = "each recipe takes its options by value"
     )]
     pub fn with_options(
-        zk: &Handle,
+        zk: &impl AsHandle,
         path: impl Into<String>,
         data: impl IntoData,
         options: PersistentNodeOptions,
     ) -> Self {
-        Self::start(zk, path.into(), data, options.wait, Ok(()))
+        Self::start(zk.as_handle(), path.into(), data, options.wait, Ok(()))
     }
 
     /// Starts the znode of a member, whose id must be a valid name.

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
-use zk_client::{ErrorKind, Handle, IntoData, Parents, RetryPolicy};
+use zk_client::{AsHandle, ErrorKind, Handle, IntoData, Parents, RetryPolicy};
 use zk_proto::TTL_MS_MAX;
 
 use super::PersistentNode;
@@ -71,11 +71,12 @@ impl TtlNode {
     /// [`ErrorKind::Unimplemented`](zk_client::ErrorKind::Unimplemented) if the server does not
     /// support such znodes. [`Error::InvalidArgument`] unless `ttl` is from 1 ms to 34 years.
     pub async fn create(
-        zk: &Handle,
+        zk: &impl AsHandle,
         path: impl Into<String>,
         data: impl IntoData,
         ttl: Duration,
     ) -> Result<Self> {
+        let zk = zk.as_handle();
         let path = path.into();
         check_deletable_path(&path)?;
         if !i64::try_from(ttl.as_millis()).is_ok_and(|ms| (1..=TTL_MS_MAX).contains(&ms)) {
@@ -103,11 +104,12 @@ impl TtlNode {
     /// # Errors
     /// [`Error::Client`] if a server refuses the znode.
     pub async fn create_or_ephemeral(
-        zk: &Handle,
+        zk: &impl AsHandle,
         path: impl Into<String>,
         data: impl IntoData,
         ttl: Duration,
     ) -> Result<Self> {
+        let zk = zk.as_handle();
         let path = path.into();
         let data = data.into_data();
         match Self::create(zk, &*path, data.clone(), ttl).await {
@@ -204,9 +206,17 @@ impl TtlRenewer {
     async fn write_node_and_child(&self) -> zk_client::Result<()> {
         self.create_or_set(&self.path, self.data.clone(), Parents::Container)
             .await?;
+        // A znode keeps its first TTL. The child of an earlier version could expire between two
+        // renewals of this one, so replace it if the ACL allows that.
         let child = child_path(&self.path, KEEP_ALIVE_CHILD);
-        self.create_or_set(&child, Bytes::new(), Parents::Require)
-            .await
+        let create = self.zk.create(&child, "").ttl(self.ttl);
+        match self.zk.txn().delete(&child).op(create).await {
+            Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NoAuth) => {
+                self.create_or_set(&child, Bytes::new(), Parents::Require)
+                    .await
+            }
+            replaced => replaced.map(drop),
+        }
     }
 
     async fn create_or_set(

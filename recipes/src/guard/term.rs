@@ -18,20 +18,20 @@ use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
-use crate::layout::REVOKE_REQUEST;
 use futures::future::{FutureExt, select_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::{Span, info};
+use tracing::{Span, info, warn};
 use zk_client::ops::TxnOp;
-use zk_client::{ErrorKind, Outcome, SessionRef, Txn, TxnResult};
+use zk_client::{ErrorKind, Outcome, SessionEnd, SessionRef, Txn, TxnResult};
 use zk_proto::path::parent_of;
 
 use crate::error::{Error, LossReason, Lost, Result};
 use crate::fencing_token::FencingToken;
 use crate::guard::lock_metrics;
+use crate::layout::REVOKE_REQUEST;
 use crate::resource::Resource;
 use crate::support::attempts::RetryExt;
 use crate::support::clock::{now, wall_clock_now};
@@ -636,9 +636,23 @@ impl NodeTerm {
             let token = self.token;
             let resource = self.resource;
             log_runtime.spawn(async move {
-                info!(parent: &span, path, %token, %reason, "lost the {resource}");
+                if is_expected_loss(resource, &reason) {
+                    info!(parent: &span, path, %token, %reason, "lost the {resource}");
+                } else {
+                    warn!(parent: &span, path, %token, %reason, "lost the {resource}");
+                }
             });
         }
+    }
+}
+
+/// Whether a loss is a part of normal operation: a shutdown, a handover, or the end of a lease.
+fn is_expected_loss(resource: Resource, reason: &LossReason) -> bool {
+    match reason {
+        LossReason::SessionEnded(end) => matches!(end, SessionEnd::Closed | SessionEnd::Detached),
+        LossReason::Recalled | LossReason::Stopped => true,
+        LossReason::TimeOver => resource == Resource::Lease,
+        _ => false,
     }
 }
 

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | starting servers, and the command `zk` | `README.md` |
 //! | the example `web_service` | `examples/web_service` |
+//! | the example `distributed_lock` | `examples/distributed_lock` |
 //! | an example of a test with containers | `examples/container_test` |
 //! | published ports of containers | `docs/operators/containers.md` |
 //! | TLS and SASL for operators | `docs/operators/tls-and-sasl.md` |

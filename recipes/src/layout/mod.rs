@@ -6,12 +6,14 @@ mod contender;
 mod instance;
 mod item;
 pub(crate) mod json;
+mod name;
 
 pub(crate) use contender::LEASE_HOLDER;
 pub use contender::{Access, Contender, ContenderQueue, Family, Layout, LockKind, Position};
 pub(crate) use instance::is_same_registration;
 pub use instance::{ServiceInstance, ServiceType, UriPart, UriSpec};
 pub use item::{ItemKey, QueueFormat, Rank};
+pub use name::escape_name;
 
 /// Precedes the label of a client that waits for several permits of a semaphore.
 pub(crate) const MANY_PERMITS_PREFIX: &str = "many-";

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use zk_client::Handle;
+use zk_client::AsHandle;
 
 use crate::error::Result;
 use crate::fencing_token::FencingToken;
@@ -40,21 +40,21 @@ pub struct MultiLock(Vec<LockQueue>);
 impl MultiLock {
     /// Returns the locks of several directories. This sends no request.
     #[must_use]
-    pub fn new<P: Into<String>>(zk: &Handle, paths: impl IntoIterator<Item = P>) -> Self {
+    pub fn new<P: Into<String>>(zk: &impl AsHandle, paths: impl IntoIterator<Item = P>) -> Self {
         Self::with_options(zk, paths, LockOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options<P: Into<String>>(
-        zk: &Handle,
+        zk: &impl AsHandle,
         paths: impl IntoIterator<Item = P>,
         options: LockOptions,
     ) -> Self {
         let paths: BTreeSet<String> = paths.into_iter().map(P::into).collect();
         let lock_queues = paths
             .into_iter()
-            .map(move |path| LockQueue::new(zk, path, options.clone()));
+            .map(move |path| LockQueue::new(zk.as_handle(), path, options.clone()));
         Self(lock_queues.collect())
     }
 
@@ -117,12 +117,14 @@ impl MultiLock {
     /// Waits for all locks, but at most for `timeout`. Returns `None` if that time has passed.
     ///
     /// # Errors
-    /// As [`lock`](Self::lock).
+    /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
+    /// connection. Otherwise as [`lock`](Self::lock).
     ///
     /// # Cancel safety
     /// As [`lock`](Self::lock).
     pub async fn lock_timeout(&self, timeout: Duration) -> Result<Option<MultiLockGuard>> {
-        with_timeout(timeout, self.lock()).await
+        let (first, _) = self.split_first()?;
+        with_timeout(&first.zk, timeout, self.lock()).await
     }
 
     /// Returns the holder and the waiting clients of each lock, in the order of the paths.

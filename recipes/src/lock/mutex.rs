@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use zk_client::Handle;
+use zk_client::AsHandle;
 
 use crate::error::Result;
 use crate::guard::guard;
@@ -47,14 +47,14 @@ pub struct Mutex(LockQueue);
 impl Mutex {
     /// Returns the lock of a directory. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         Self::with_options(zk, path, LockOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_options(zk: &Handle, path: impl Into<String>, options: LockOptions) -> Self {
-        Self(LockQueue::new(zk, path, options))
+    pub fn with_options(zk: &impl AsHandle, path: impl Into<String>, options: LockOptions) -> Self {
+        Self(LockQueue::new(zk.as_handle(), path, options))
     }
 
     /// Waits for the lock. A free lock takes one round trip.
@@ -89,12 +89,13 @@ impl Mutex {
     /// Waits for the lock, but at most for `timeout`. Returns `None` if that time has passed.
     ///
     /// # Errors
-    /// As [`lock`](Self::lock).
+    /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
+    /// connection. Otherwise as [`lock`](Self::lock).
     ///
     /// # Cancel safety
     /// As [`lock`](Self::lock).
     pub async fn lock_timeout(&self, timeout: Duration) -> Result<Option<MutexGuard>> {
-        with_timeout(timeout, self.lock()).await
+        with_timeout(&self.0.zk, timeout, self.lock()).await
     }
 
     /// Returns the holder and all waiting clients, in order. This reads the znode of each client.

@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use zk_client::Handle;
+use zk_client::AsHandle;
 
 use crate::error::Result;
 use crate::guard::guard;
@@ -53,14 +53,14 @@ pub struct RwLock(LockQueue);
 impl RwLock {
     /// Returns the lock of a directory. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         Self::with_options(zk, path, LockOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_options(zk: &Handle, path: impl Into<String>, options: LockOptions) -> Self {
-        Self(LockQueue::new(zk, path, options))
+    pub fn with_options(zk: &impl AsHandle, path: impl Into<String>, options: LockOptions) -> Self {
+        Self(LockQueue::new(zk.as_handle(), path, options))
     }
 
     /// Waits until no writer holds the lock or waits before this client.
@@ -92,12 +92,13 @@ impl RwLock {
     /// Waits to read, but at most for `timeout`. Returns `None` if that time has passed.
     ///
     /// # Errors
-    /// As [`Mutex::lock`](crate::Mutex::lock).
+    /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
+    /// connection. Otherwise as [`Mutex::lock`](crate::Mutex::lock).
     ///
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn read_timeout(&self, timeout: Duration) -> Result<Option<ReadGuard>> {
-        with_timeout(timeout, self.read()).await
+        with_timeout(&self.0.zk, timeout, self.read()).await
     }
 
     /// Waits until this client is the only one that holds the lock.
@@ -128,12 +129,13 @@ impl RwLock {
     /// Waits to write, but at most for `timeout`. Returns `None` if that time has passed.
     ///
     /// # Errors
-    /// As [`Mutex::lock`](crate::Mutex::lock).
+    /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
+    /// connection. Otherwise as [`Mutex::lock`](crate::Mutex::lock).
     ///
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn write_timeout(&self, timeout: Duration) -> Result<Option<WriteGuard>> {
-        with_timeout(timeout, self.write()).await
+        with_timeout(&self.0.zk, timeout, self.write()).await
     }
 
     /// Takes the lock for reading, with the right to write later. Other clients can read at the
@@ -175,12 +177,13 @@ impl RwLock {
     /// that time has passed.
     ///
     /// # Errors
-    /// As [`Mutex::lock`](crate::Mutex::lock).
+    /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
+    /// connection. Otherwise as [`Mutex::lock`](crate::Mutex::lock).
     ///
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn upgradable_timeout(&self, timeout: Duration) -> Result<Option<UpgradableGuard>> {
-        with_timeout(timeout, self.upgradable()).await
+        with_timeout(&self.0.zk, timeout, self.upgradable()).await
     }
 
     /// Returns the holders and all waiting clients, in order. This reads the znode of each client.

@@ -17,18 +17,19 @@
 
 use std::time::Duration;
 
-use crate::layout::MANY_PERMITS_PREFIX;
 use futures::future::{join, select_all, try_join_all};
 use serde::{Deserialize, Serialize};
 use tracing::Instrument;
 use zk_client::__private::AclRule;
-use zk_client::{Handle, OneShot, OwnedNode, Zxid};
+use zk_client::{AsHandle, Handle, OneShot, OwnedNode, Zxid};
 
 use crate::error::{Error, Result};
 use crate::guard::guard;
 use crate::guard::held_nodes::{HeldNodes, delete_owned_node};
 use crate::guard::lock_metrics::record_lock_times;
-use crate::layout::{ContenderQueue, Layout, LockKind, child_path, is_reserved_name};
+use crate::layout::{
+    ContenderQueue, Layout, LockKind, MANY_PERMITS_PREFIX, child_path, is_reserved_name,
+};
 use crate::lock::lock_queue::{
     LockQueue, LockWaiter, Participant, WaiterPosition, create_if_held, list_children,
     sort_contenders,
@@ -60,8 +61,8 @@ impl From<u32> for Limit {
     }
 }
 
-/// A semaphore. At most as many clients as its limit have a permit at the same time. Clients get
-/// permits in the order of their requests.
+/// A semaphore. At most as many clients as its limit have a permit at the same time. The order of
+/// the clients is not strict: a client passes earlier ones if enough permits remain for them.
 ///
 /// It is compatible with Curator's `InterProcessSemaphoreV2`. With
 /// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `Semaphore`
@@ -89,18 +90,19 @@ pub struct Semaphore {
 impl Semaphore {
     /// Returns the semaphore of a directory. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>, limit: impl Into<Limit>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>, limit: impl Into<Limit>) -> Self {
         Self::with_options(zk, path, limit, LockOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(
-        zk: &Handle,
+        zk: &impl AsHandle,
         path: impl Into<String>,
         limit: impl Into<Limit>,
         options: LockOptions,
     ) -> Self {
+        let zk = zk.as_handle();
         let path = path.into();
         let zk = &zk.for_recipe(&path, AclRule::Directory);
         let (queue, leases) = match options.layout {
@@ -185,12 +187,13 @@ impl Semaphore {
     /// Waits for a permit, but at most for `timeout`. Returns `None` if that time has passed.
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire).
+    /// [`Error::NotConnected`] if the time passes and the client has no connection.
+    /// Otherwise as [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn acquire_timeout(&self, timeout: Duration) -> Result<Option<Permit>> {
-        with_timeout(timeout, self.acquire()).await
+        with_timeout(&self.leases.zk, timeout, self.acquire()).await
     }
 
     /// Returns the clients that have a permit, and then the waiting clients. This reads the znode

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use zk_client::{Codec, Handle, Raw};
+use zk_client::{AsHandle, Codec, Raw};
 
 use super::consumer::Consumer;
 use super::item_node::ItemDecoder;
@@ -55,7 +55,7 @@ macro_rules! queue {
         impl $name {
             /// Returns the queue of bytes at `path`. This sends no request.
             #[must_use]
-            pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+            pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
                 Self::with_options(zk, path, QueueOptions::default())
             }
         }
@@ -66,12 +66,12 @@ macro_rules! queue {
             /// [dead items](QueueOptions::dead).
             #[must_use]
             pub fn with_options<C: Codec<T> + Send + Sync + 'static>(
-                zk: &Handle,
+                zk: &impl AsHandle,
                 path: impl Into<String>,
                 options: QueueOptions<C>,
             ) -> Self {
                 let (options, codec) = options.split_codec();
-                let state = Arc::new(QueueState::new(zk, path.into(), options));
+                let state = Arc::new(QueueState::new(zk.as_handle(), path.into(), options));
                 let is_raw = TypeId::of::<C>() == TypeId::of::<Raw>();
                 Self { state, codec: Arc::new(codec), is_raw }
             }

@@ -148,7 +148,7 @@ impl QueueState {
             let line = LockQueue::new(&zk, path, LockOptions::default());
             line.acquire(LockKind::Lock).await
         };
-        match with_timeout(wait_max, wait).await {
+        match with_timeout(&zk, wait_max, wait).await {
             Ok(first_position) => first_position,
             Err(error) => {
                 debug!(path = self.path, %error, "cannot wait in the line");

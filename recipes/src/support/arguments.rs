@@ -4,6 +4,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use zk_proto::Path;
+use zk_proto::path::is_path_character;
 
 use crate::error::{Error, Result};
 use crate::layout::is_reserved_name;
@@ -33,7 +34,11 @@ pub(crate) fn check_path(path: &str) -> Result<()> {
 }
 
 pub(crate) fn invalid_path(path: &str) -> Error {
-    let expected = "the absolute path of a znode, such as /app/jobs";
+    let expected = if path.chars().all(is_path_character) {
+        "the absolute path of a znode, such as /app/jobs"
+    } else {
+        "a path without emojis and control characters; escape_name makes a name of any key"
+    };
     invalid_argument("path", path, expected)
 }
 
@@ -51,7 +56,8 @@ pub(crate) fn check_name(name: &'static str, value: &str) -> Result<()> {
     if is_one_part && !is_reserved_name(value) && Path::parse(&format!("/{value}")).is_ok() {
         return Ok(());
     }
-    let expected = "a valid znode name (no slash, emoji, . or ..) that does not begin with .zk-";
+    let expected = "a valid znode name (no slash, emoji, . or ..) that does not begin with .zk-; \
+                    escape_name makes one of any key";
     Err(invalid_argument(name, value, expected))
 }
 

@@ -102,11 +102,15 @@ pub(crate) async fn while_connected<T>(
 ) -> Result<T> {
     tokio::select! {
         biased;
-        () = wait_for_disconnect(zk) => match zk.live_session().now_or_never() {
-            Some(Err(closed)) => Err(closed.into()),
-            _ => Err(Error::NotConnected),
-        },
+        () = wait_for_disconnect(zk) => Err(not_connected_error(zk)),
         result = work => result,
+    }
+}
+
+fn not_connected_error(zk: &Handle) -> Error {
+    match zk.live_session().now_or_never() {
+        Some(Err(closed)) => closed.into(),
+        _ => Error::NotConnected,
     }
 }
 
@@ -134,12 +138,18 @@ pub(crate) async fn until_session_ends(
     }
 }
 
-/// Waits at most for `limit`. Returns `None` if that time has passed.
+/// Runs the work of a `*_timeout` function. Returns `None` after `limit`, or an error if the client
+/// cannot write then, because the caller must not take an outage for a resource that is in use.
 pub(crate) async fn with_timeout<T>(
+    zk: &Handle,
     limit: Duration,
     wait: impl Future<Output = Result<T>>,
 ) -> Result<Option<T>> {
-    tokio::time::timeout(limit, wait).await.ok().transpose()
+    match tokio::time::timeout(limit, wait).await {
+        Ok(result) => result.map(Some),
+        Err(_) if zk.state() == (State::Connected { read_only: false }) => Ok(None),
+        Err(_) => Err(not_connected_error(zk)),
+    }
 }
 
 /// Waits for the event of a watch, or for the next poll. The caller then reads again.

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 use tokio::task::coop::consume_budget;
 
+use crate::support::hash::stable_hash;
+
 /// Returns each item with its member. The numbers of items of two members differ by at most one.
 ///
 /// First the `holders` keep their items, in this order, unless they have enough. Each other item
@@ -108,16 +110,8 @@ pub(super) fn assign_round_robin<'a>(
     items.iter().copied().zip(owners).collect()
 }
 
-/// FNV-1a with the finalizer of `MurmurHash3`. All versions of this crate must compute the same
-/// score.
 pub(super) fn rendezvous_score(item: &str, member: &str) -> u64 {
-    let bytes = item.bytes().chain([0]).chain(member.bytes());
-    let hash = bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    let hash = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
-    let hash = (hash ^ (hash >> 33)).wrapping_mul(0xc4ce_b9fe_1a85_ec53);
-    hash ^ (hash >> 33)
+    stable_hash(item.bytes().chain([0]).chain(member.bytes()))
 }
 
 #[cfg(test)]

@@ -20,13 +20,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
 use super::assignment::rendezvous_score;
+use super::member_record::MemberRecord;
 use crate::cache::znode_cache::{Snapshot, ZnodeCache};
 use crate::group::keep_alive::KeepAliveNode;
 use crate::support::clock::now;
@@ -41,13 +41,6 @@ const LIFETIME_MIN: Duration = Duration::from_secs(600);
 /// A member also remembers an expired decline for this time.
 const LIFETIME_MAX: Duration = Duration::from_secs(86_400);
 
-/// The data of a member's znode.
-#[derive(Debug, Default, Serialize, Deserialize)]
-struct MemberRecord {
-    /// The number of each decline, by the name of the work.
-    declined: BTreeMap<String, u32>,
-}
-
 /// The numbers of all declines, by the name of the work and the id of the member.
 #[derive(Debug, Default)]
 pub(super) struct Declines(BTreeMap<String, BTreeMap<String, u32>>);
@@ -56,9 +49,7 @@ impl Declines {
     pub(super) async fn from_members(members: &Snapshot) -> Self {
         let mut declines = Self::default();
         for member in members.iter() {
-            // A member has no record until it declines something.
-            let record: MemberRecord = serde_json::from_slice(member.data()).unwrap_or_default();
-            for (work, number) in record.declined {
+            for (work, number) in MemberRecord::decode(member.data()).declined {
                 let numbers = declines.0.entry(work).or_default();
                 numbers.insert(member.name().to_owned(), number);
                 consume_budget().await;
@@ -147,9 +138,9 @@ pub(super) async fn publish_declines(
     mut failed_work: mpsc::Receiver<String>,
     member_node: Arc<KeepAliveNode>,
     members: ZnodeCache,
+    mut record: MemberRecord,
 ) {
     let path = member_node.path();
-    let mut record = MemberRecord::default();
     let mut expiries = BTreeMap::<String, DeclineExpiry>::new();
     loop {
         let mut names = Vec::new();
@@ -179,8 +170,7 @@ pub(super) async fn publish_declines(
             .declined
             .retain(|work, _| expiries.get(work).is_some_and(|expiry| now() < expiry.at));
 
-        let json = serde_json::to_vec(&record).expect("a map with text keys is valid JSON");
-        let written = member_node.set_data(json.into()).await;
+        let written = member_node.set_data(record.encode()).await;
         if let Err(error) = written {
             warn!(path, %error, "cannot offer failing work to other members");
         }

@@ -24,7 +24,7 @@ use serde_json::json;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 use zk_client::__private::AclRule;
-use zk_client::{CodecError, ErrorKind, Handle, Node, Parents, SessionRef};
+use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, Parents, SessionRef};
 
 use crate::error::{Error, LossReason, Result, is_write_conflict};
 use crate::guard::Guard;
@@ -137,21 +137,21 @@ impl TimeLease {
     /// Returns the lease at `path` for the client `id`. A client that restarts with the same id
     /// still has its lease. So two clients must not use the same id. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>, id: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>, id: impl Into<String>) -> Self {
         Self::with_options(zk, path, id, TimeLeaseOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(
-        zk: &Handle,
+        zk: &impl AsHandle,
         path: impl Into<String>,
         id: impl Into<String>,
         options: TimeLeaseOptions,
     ) -> Self {
         let path = path.into();
         Self {
-            zk: zk.for_recipe(&path, AclRule::Directory),
+            zk: zk.as_handle().for_recipe(&path, AclRule::Directory),
             path,
             id: id.into(),
             options,

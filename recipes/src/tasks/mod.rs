@@ -4,6 +4,7 @@ mod assignment;
 mod declines;
 mod guard_stream;
 mod lease;
+mod member_record;
 mod partitioner;
 mod pool;
 mod pool_member;

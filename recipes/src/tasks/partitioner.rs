@@ -15,16 +15,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::coop::consume_budget;
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
 use zk_client::__private::AclRule;
-use zk_client::Handle;
+use zk_client::{AsHandle, Handle};
 
 use super::WorkOptions;
 use super::assignment::{assign_evenly, assign_round_robin};
 use super::declines::FailureCounter;
 use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
+use super::member_record::ItemsDigest;
 use super::worker_group::WorkerGroup;
 use crate::error::{Error, Result};
 use crate::guard::guard;
@@ -33,9 +37,15 @@ use crate::lock::lock_queue::LockQueue;
 use crate::resource::Resource;
 use crate::support::arguments::{check_name, check_path};
 
+/// How often a member repeats its warning about different items.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Divides a set of items, such as queues or the partitions of a stream, among all live members.
 /// Each item belongs to one member at a time, and the numbers of items of two members differ by at
 /// most one. If a member is added or removed, most items stay with their member.
+///
+/// The set is fixed. While members have different sets, items can be without an owner, and the
+/// members log warnings. For a set that changes, use a [`TaskPool`](crate::TaskPool).
 ///
 /// ```
 /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
@@ -63,7 +73,7 @@ impl Partitioner {
     /// sends no request.
     #[must_use]
     pub fn new<I: Into<String>>(
-        zk: &Handle,
+        zk: &impl AsHandle,
         path: impl Into<String>,
         items: impl IntoIterator<Item = I>,
     ) -> Self {
@@ -73,14 +83,14 @@ impl Partitioner {
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options<I: Into<String>>(
-        zk: &Handle,
+        zk: &impl AsHandle,
         path: impl Into<String>,
         items: impl IntoIterator<Item = I>,
         options: WorkOptions,
     ) -> Self {
         let path = path.into();
         Self {
-            zk: zk.for_recipe(&path, AclRule::Directory),
+            zk: zk.as_handle().for_recipe(&path, AclRule::Directory),
             path,
             items: Arc::new(items.into_iter().map(I::into).collect()),
             options,
@@ -100,9 +110,12 @@ impl Partitioner {
         for item in self.items.iter() {
             check_name("item", item)?;
         }
+        let digest = ItemsDigest::new(&self.items);
+        let party = child_path(&self.path, "party");
         Ok(PartitionerMember {
             partitioner: self.clone(),
-            group: WorkerGroup::join(&self.zk, child_path(&self.path, "party"), id, &self.options)?,
+            digest,
+            group: WorkerGroup::join(&self.zk, party, id, Some(digest), &self.options)?,
             contenders: BTreeMap::new(),
         })
     }
@@ -160,6 +173,7 @@ impl PartitionGuard {
 /// The state of a member's background task.
 struct PartitionerMember {
     partitioner: Partitioner,
+    digest: ItemsDigest,
     group: WorkerGroup,
     /// The background tasks that queue for this member's items.
     contenders: BTreeMap<String, AbortOnDropHandle<()>>,
@@ -175,7 +189,7 @@ impl Member for PartitionerMember {
 
     async fn run(mut self, sender: Arc<GuardSender<PartitionGuard>>) -> Error {
         loop {
-            if let Err(end) = self.group.changed().await {
+            if let Err(end) = self.wait_for_change().await {
                 return end;
             }
             tokio::time::sleep(self.partitioner.options.settle).await;
@@ -187,6 +201,24 @@ impl Member for PartitionerMember {
 }
 
 impl PartitionerMember {
+    /// Waits until the members change. Warns meanwhile if they divide different items.
+    async fn wait_for_change(&mut self) -> Result<()> {
+        while let Some((member, items)) = self.group.find_other_items(self.digest) {
+            warn!(
+                path = self.partitioner.path,
+                member,
+                own_items = self.digest.count,
+                other_items = items.count,
+                "another member has other items, so some items may have no owner; give all \
+                     members the same items, or use a TaskPool for a set that changes"
+            );
+            if let Ok(changed) = timeout(WARNING_INTERVAL, self.group.changed()).await {
+                return changed;
+            }
+        }
+        self.group.changed().await
+    }
+
     /// Queues for this member's items and gives back all others.
     async fn rebalance(&mut self, members: &[String], sender: &Arc<GuardSender<PartitionGuard>>) {
         let recipe = &self.partitioner;

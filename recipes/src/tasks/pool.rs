@@ -18,7 +18,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use tracing::warn;
 use zk_client::__private::AclRule;
-use zk_client::{ErrorKind, Handle, Node, Txn, TxnResult};
+use zk_client::{AsHandle, ErrorKind, Handle, Node, Txn, TxnResult};
 
 use super::WorkOptions;
 use super::guard_stream::{guard_stream, spawn_member};
@@ -97,18 +97,18 @@ pub struct TaskStatus {
 impl TaskPool {
     /// Returns the tasks at `path`. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         Self::with_options(zk, path, WorkOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_options(zk: &Handle, path: impl Into<String>, options: WorkOptions) -> Self {
+    pub fn with_options(zk: &impl AsHandle, path: impl Into<String>, options: WorkOptions) -> Self {
         let path = path.into();
         Self {
             zk: options
                 .lock
-                .apply_acl(zk)
+                .apply_acl(zk.as_handle())
                 .retrying()
                 .for_recipe(&path, AclRule::Records),
             path,

@@ -108,7 +108,7 @@ impl PoolMember {
         };
         Ok(Self {
             pool: pool.clone(),
-            group: WorkerGroup::join(&pool.zk, members, id, &pool.options)?,
+            group: WorkerGroup::join(&pool.zk, members, id, None, &pool.options)?,
             tasks: start_cache("tasks", CacheScope::Children),
             elections: start_cache("workers", CacheScope::Tree),
             decoded_snapshot: Snapshot::default(),

@@ -33,7 +33,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::warn;
 use zk_client::__private::AclRule;
-use zk_client::{ErrorKind, Handle, Node};
+use zk_client::{AsHandle, ErrorKind, Handle, Node};
 
 use super::declines::FAILURES_BEFORE_HANDOVER;
 use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
@@ -89,6 +89,9 @@ pub enum Decision {
 /// Each system is a site. First the site prepares the change, so that it can apply the change even
 /// after a failure. Then it votes. If all sites vote for the change, it is committed.
 ///
+/// A proposal can return after the site has carried it out, and a paused client can prepare it
+/// late. So keep a record for each [id](Proposal::id), in the same transaction as the change.
+///
 /// ```
 /// # use zk_recipes::{tasks::*, *};
 /// # zk_testkit::run_example(async |zk, _| {
@@ -132,17 +135,24 @@ impl ProposalRecord {
 impl TwoPhaseCommit {
     /// Returns the proposals at `path`. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         Self::with_options(zk, path, CommitOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_options(zk: &Handle, path: impl Into<String>, options: CommitOptions) -> Self {
+    pub fn with_options(
+        zk: &impl AsHandle,
+        path: impl Into<String>,
+        options: CommitOptions,
+    ) -> Self {
         let timeout = options.timeout.min(DURATION_MAX);
         let path = path.into();
         Self {
-            zk: zk.retrying().for_recipe(&path, AclRule::Records),
+            zk: zk
+                .as_handle()
+                .retrying()
+                .for_recipe(&path, AclRule::Records),
             path,
             options: options.timeout(timeout),
         }

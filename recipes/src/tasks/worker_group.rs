@@ -12,6 +12,7 @@ use zk_client::Handle;
 
 use super::WorkOptions;
 use super::declines::{Declines, FailureCounter, WAITING_DECLINES_MAX, publish_declines};
+use super::member_record::{ItemsDigest, MemberRecord};
 use crate::cache::znode_cache::{CacheOptions, CacheScope, ZnodeCache};
 use crate::error::Result;
 use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
@@ -36,6 +37,7 @@ impl WorkerGroup {
         zk: &Handle,
         directory: String,
         id: &str,
+        items: Option<ItemsDigest>,
         options: &WorkOptions,
     ) -> Result<Self> {
         check_name("id", id)?;
@@ -56,12 +58,18 @@ impl WorkerGroup {
             parents: lock.parents,
             on_conflict: ConflictPolicy::Replace,
         };
-        let member_node = Arc::new(KeepAliveNode::start(spec, lock.data.clone().into(), Ok(())));
+        let record = MemberRecord {
+            data: lock.data.clone(),
+            items,
+            ..MemberRecord::default()
+        };
+        let member_node = Arc::new(KeepAliveNode::start(spec, record.encode(), Ok(())));
         let members =
             ZnodeCache::start(zk, directory, CacheScope::Children, CacheOptions::default());
 
         let (failed_work, receiver) = mpsc::channel(WAITING_DECLINES_MAX);
-        let publisher = publish_declines(receiver, Arc::clone(&member_node), members.clone());
+        let publisher =
+            publish_declines(receiver, Arc::clone(&member_node), members.clone(), record);
         Ok(Self {
             id: id.to_owned(),
             has_kazoo_layout,
@@ -75,6 +83,15 @@ impl WorkerGroup {
     /// Returns the declines of all members.
     pub(super) async fn declines(&self) -> Declines {
         Declines::from_members(&self.members.snapshot()).await
+    }
+
+    /// Returns the name and the items of a member whose items differ from `own`.
+    pub(super) fn find_other_items(&self, own: ItemsDigest) -> Option<(String, ItemsDigest)> {
+        let snapshot = self.members.snapshot();
+        snapshot.iter().find_map(|member| {
+            let items = MemberRecord::decode(member.data()).items?;
+            (items != own).then(|| (member.name().to_owned(), items))
+        })
     }
 
     /// Returns `None` in kazoo's layout. Its members ignore declines, so declined work could be

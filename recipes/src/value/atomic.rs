@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use zk_client::__private::ValueNode;
-use zk_client::{BigEndian, Codec, ErrorKind, Handle, Json, Node};
+use zk_client::{AsHandle, BigEndian, Codec, ErrorKind, Handle, Json, Node};
 
 use crate::error::Result;
 use crate::support::arguments::invalid_argument;
@@ -19,7 +19,8 @@ use crate::support::options::options;
 use crate::support::stale_reads::{is_stale_method, sync_unless_read_only};
 
 /// A value that many clients change. Each change applies to the newest value, so no change is lost.
-/// Each change is applied exactly once, even if its reply is lost.
+/// Each change is applied exactly once, even if its reply is lost. A change writes only the fields
+/// that `T` has, so it drops those that only another version of the program knows.
 ///
 /// The znode contains only the value, encoded by the [`Codec`]. With [`Raw`](zk_client::Raw), it is
 /// compatible with Curator's `DistributedAtomicValue`. With [`BigEndian`], it is compatible with
@@ -84,7 +85,7 @@ impl<T, C: Clone> Clone for AtomicValue<T, C> {
 impl<T, C: Codec<T> + Default> AtomicValue<T, C> {
     /// Returns the value at `path`. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         Self::with_options(zk, path, ValueOptions::default().codec(C::default()))
     }
 }
@@ -92,7 +93,12 @@ impl<T, C: Codec<T> + Default> AtomicValue<T, C> {
 impl<T, C: Codec<T>> AtomicValue<T, C> {
     /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_options(zk: &Handle, path: impl Into<String>, options: ValueOptions<C>) -> Self {
+    pub fn with_options(
+        zk: &impl AsHandle,
+        path: impl Into<String>,
+        options: ValueOptions<C>,
+    ) -> Self {
+        let zk = zk.as_handle();
         let (_, codec) = options.split_codec();
         let zk = zk.retrying();
         let path = path.into();

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use tokio::sync::Mutex;
-use zk_client::Handle;
+use zk_client::AsHandle;
 
 use super::AtomicLong;
 use crate::error::Result;
@@ -49,15 +49,15 @@ pub struct IdAllocator {
 impl IdAllocator {
     /// Returns an allocator whose counter is the znode at `path`. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         Self::with_options(zk, path, IdOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_options(zk: &Handle, path: impl Into<String>, options: IdOptions) -> Self {
+    pub fn with_options(zk: &impl AsHandle, path: impl Into<String>, options: IdOptions) -> Self {
         Self {
-            counter: AtomicLong::new(zk, path),
+            counter: AtomicLong::new(zk.as_handle(), path),
             options,
             reserved_ids: Arc::default(),
         }

@@ -5,7 +5,7 @@
 
 use std::ops::Deref;
 
-use zk_client::{BigEndian, Codec, Handle, Json};
+use zk_client::{AsHandle, BigEndian, Codec, Json};
 
 use super::{AtomicValue, ValueOptions};
 use crate::cache::NodeCache;
@@ -44,7 +44,7 @@ pub type SharedCount = SharedValue<i32, BigEndian>;
 impl<T, C: Codec<T> + Default> SharedValue<T, C> {
     /// Starts to follow the value at `path`.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         Self::with_options(zk, path, ValueOptions::default().codec(C::default()))
     }
 }
@@ -52,7 +52,12 @@ impl<T, C: Codec<T> + Default> SharedValue<T, C> {
 impl<T, C: Codec<T>> SharedValue<T, C> {
     /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_options(zk: &Handle, path: impl Into<String>, options: ValueOptions<C>) -> Self {
+    pub fn with_options(
+        zk: &impl AsHandle,
+        path: impl Into<String>,
+        options: ValueOptions<C>,
+    ) -> Self {
+        let zk = zk.as_handle();
         let path = path.into();
         Self {
             cache: NodeCache::new(zk, &*path),

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rand::seq::IteratorRandom;
-use zk_client::{ErrorKind, Handle, Parents, SessionRef};
+use zk_client::{AsHandle, ErrorKind, Handle, Parents, SessionRef};
 
 use crate::error::Result;
 use crate::guard::guard;
@@ -42,11 +42,11 @@ const WORKER_ID_COUNT: u16 = 1024;
 impl WorkerIds {
     /// Returns the worker numbers at `path`. This sends no request.
     #[must_use]
-    pub fn new(zk: &Handle, path: impl Into<String>) -> Self {
+    pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         let path = path.into();
         Self {
             // The fence needs a marker. No other library lists this directory.
-            zk: zk.with_markers_down_to(&path),
+            zk: zk.as_handle().with_markers_down_to(&path),
             path,
         }
     }
@@ -86,9 +86,10 @@ impl WorkerIds {
     /// Waits for a number, but at most for `timeout`. Returns `None` if that time has passed.
     ///
     /// # Errors
-    /// As [`acquire`](Self::acquire).
+    /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
+    /// connection. Otherwise as [`acquire`](Self::acquire).
     pub async fn acquire_timeout(&self, timeout: Duration) -> Result<Option<WorkerId>> {
-        with_timeout(timeout, self.acquire()).await
+        with_timeout(&self.zk, timeout, self.acquire()).await
     }
 
     /// Tries free numbers until the client gets one. Returns `None` if all are taken.

@@ -1,5 +1,6 @@
 //! The types with which users work: [`Client`], [`SessionRef`], and their common operations.
 
+pub(crate) mod as_handle;
 pub(crate) mod builder;
 pub(crate) mod lease;
 mod recipe_support;
@@ -315,6 +316,13 @@ impl Handle {
     #[must_use]
     pub fn state(&self) -> State {
         *self.0.shared.state.borrow()
+    }
+
+    /// Whether the client has a connection, also to a [read-only](crate::ClientConfig::read_only)
+    /// server. After a server has become silent, this stays `true` until the client notices that.
+    #[must_use]
+    pub fn is_connected(&self) -> bool {
+        matches!(self.state(), State::Connected { .. })
     }
 
     /// A stream of state changes from now on. It is empty if the client is closed.

@@ -185,7 +185,8 @@ impl Ensemble {
     }
 
     /// Cuts all connections between a server and the other servers, in both directions. The test
-    /// process can still reach every server.
+    /// process can still reach every server. The first call pulls the
+    /// [image with the network tools](super::Builder::network_tools_image), unless Docker has it.
     ///
     /// # Errors
     /// [`Error::Docker`].
