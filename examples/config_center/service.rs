@@ -14,7 +14,7 @@ use crate::settings::Settings;
 pub(crate) const SETTINGS_LINE_PREFIX: &str = "uses";
 
 /// Follows the settings until the process is killed. `file` stores the last valid settings. So the
-/// service can start while no server is reachable, or while the published settings are invalid.
+/// service can start while no server is reachable.
 pub(crate) async fn run(servers: &str, file: PathBuf) -> anyhow::Result<()> {
     // `Config` logs the reason when it rejects settings.
     tracing_subscriber::fmt()

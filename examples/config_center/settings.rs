@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 /// The maximum number of workers of the service.
 const WORKERS_MAX: u32 = 64;
 
-/// The settings. In JSON: `{"workers": 4, "timeout": "2s"}`.
+/// The settings. In JSON: `{"workers": 4, "timeout": "2s"}`. Unknown fields are allowed, because a
+/// later version of the service can run beside this one.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(crate) struct Settings {
     /// The number of requests that the service handles at the same time.
     workers: u32,

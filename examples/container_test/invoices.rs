@@ -1,4 +1,5 @@
-//! The application under test. It numbers invoices without gaps and without duplicates.
+//! The application under test. It gives no invoice number twice, and skips none if a server fails.
+//! A process that crashes before it has stored its invoice still leaves a gap.
 
 use zk_client::Client;
 use zk_recipes::AtomicLong;

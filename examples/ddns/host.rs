@@ -8,7 +8,7 @@ use zk_recipes::{Registry, ServiceInstance};
 
 use crate::{SERVICES_PATH, WEB_SERVICE};
 
-/// Registers the host until the process is killed.
+/// Registers the host until the process is killed or replaced.
 pub(crate) async fn run(servers: &str, id: &str, address: &str, weight: u16) -> anyhow::Result<()> {
     let zk = Client::builder()
         .servers(servers)
@@ -23,5 +23,6 @@ pub(crate) async fn run(servers: &str, id: &str, address: &str, weight: u16) -> 
     let registration = Registry::new(&zk, SERVICES_PATH).register(host)?;
     registration.ready().await?;
     println!("is registered with the address {address}");
-    std::future::pending().await
+    // An outage does not end the registration. Another process with the same id does.
+    Err(registration.ended().await.into())
 }

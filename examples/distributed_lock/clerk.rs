@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use rustix::process::{Signal, getpid, kill_process};
 use zk_client::Client;
 use zk_recipes::{FencingToken, Mutex};
 
+use crate::pause::{PlannedPause, SaleStep};
 use crate::storage::FencedStorage;
 use crate::{LOCK_PATH, TICKET_COUNT};
 
@@ -18,13 +18,16 @@ pub(crate) const SOLD_OUT_LINE: &str = "finds no more tickets";
 /// The time that a sale takes.
 const TIME_PER_SALE: Duration = Duration::from_millis(50);
 
-/// Sells tickets until none are left. If `hangs` is set, the clerk pauses its own process once, at
-/// the worst moment.
-pub(crate) async fn run(
-    servers: &str,
-    storage: FencedStorage,
-    mut hangs: bool,
-) -> anyhow::Result<()> {
+enum SaleResult {
+    Sold(u32),
+    SoldOut,
+    /// A later holder of the lock has raised the fence.
+    Fenced,
+}
+
+/// Sells tickets until none are left.
+pub(crate) async fn run(servers: &str, file: &str, mut pause: PlannedPause) -> anyhow::Result<()> {
+    let storage = FencedStorage::open(file)?;
     let zk = Client::builder()
         .servers(servers)
         // If the lock holder hangs, the other clerks wait this long.
@@ -34,43 +37,45 @@ pub(crate) async fn run(
     let mutex = Mutex::new(&zk, LOCK_PATH);
     loop {
         let guard = mutex.lock().await?;
-        // `run` stops the sale when the lock is lost.
-        let sale = sell_ticket(&storage, guard.token(), std::mem::take(&mut hangs));
-        let sale = guard.run(sale).await;
+        let token = guard.token();
+        // The sale blocks, so `guard.run` could not stop it. Only the fence protects it.
+        let sale = sell_ticket(&storage, token, &mut pause)?;
+        pause.before(SaleStep::Release, token)?;
         guard.release().await?;
         match sale {
-            Err(lost) => println!("stops: {}", lost.reason),
-            Ok(sale) => match sale? {
-                Some(result) => println!("{result}"),
-                None => break,
-            },
+            SaleResult::Sold(ticket) => println!("{SOLD_LINE_PREFIX}{ticket}"),
+            SaleResult::Fenced => println!("cannot sell: token {token} is out of date"),
+            SaleResult::SoldOut => break,
         }
     }
     println!("{SOLD_OUT_LINE}");
     Ok(())
 }
 
-/// The critical section. Two clerks in it at the same time would sell the same ticket. Returns a
-/// text about the sale, or `None` if all tickets are sold.
-async fn sell_ticket(
+/// The critical section. The process can hang and lose the lock before each of its steps.
+fn sell_ticket(
     storage: &FencedStorage,
     token: FencingToken,
-    hangs: bool,
-) -> anyhow::Result<Option<String>> {
-    let ticket = storage.read()? + 1;
+    pause: &mut PlannedPause,
+) -> anyhow::Result<SaleResult> {
+    pause.before(SaleStep::Fence, token)?;
+    let is_newest_holder = storage.raise_fence(token)?;
+    if !is_newest_holder {
+        return Ok(SaleResult::Fenced);
+    }
+
+    pause.before(SaleStep::Read, token)?;
+    let ticket = storage.read_sold()? + 1;
     if ticket > TICKET_COUNT {
-        return Ok(None);
+        return Ok(SaleResult::SoldOut);
     }
-    tokio::time::sleep(TIME_PER_SALE).await;
-    if hangs {
-        println!("has the lock with token {token}, and hangs");
-        // The lock is lost during the pause. The next statement runs before the client can notice
-        // this.
-        kill_process(getpid(), Signal::STOP)?;
-    }
-    Ok(Some(if storage.write(ticket, token)? {
-        format!("{SOLD_LINE_PREFIX}{ticket}")
+    std::thread::sleep(TIME_PER_SALE);
+
+    pause.before(SaleStep::Write, token)?;
+    let is_written = storage.write_sold(ticket, token)?;
+    Ok(if is_written {
+        SaleResult::Sold(ticket)
     } else {
-        format!("cannot sell ticket {ticket}: token {token} is out of date")
-    }))
+        SaleResult::Fenced
+    })
 }

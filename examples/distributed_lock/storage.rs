@@ -1,61 +1,45 @@
 //! Storage outside ZooKeeper. It rejects the writes of former lock holders.
-#![expect(clippy::disallowed_methods, reason = "the storage is a file")]
+//!
+//! Each statement is a transaction of its own. The same steps are right for PostgreSQL.
 
-use std::fs::File;
-use std::io::{Read, Seek};
-use std::path::PathBuf;
+use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use rusqlite::{Connection, Result};
 use zk_recipes::FencingToken;
 
-/// A file that contains the number of sold tickets and the highest fencing token of all writes.
-///
-/// A database does the same with a column for the token: `UPDATE tickets SET sold = 5, token = 17
-/// WHERE token <= 17`.
-pub(crate) struct FencedStorage(pub(crate) PathBuf);
+/// How long a statement waits for the statement of another process.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 
-#[derive(Default, Serialize, Deserialize)]
-struct SalesRecord {
-    sold: u32,
-    token: Option<FencingToken>,
-}
+/// A database with the number of sold tickets. Its fence is the token of the newest lock holder.
+pub(crate) struct FencedStorage(Connection);
 
 impl FencedStorage {
-    /// Returns the number of sold tickets.
-    pub(crate) fn read(&self) -> anyhow::Result<u32> {
-        Ok(read_sales_record(&self.open()?)?.sold)
+    pub(crate) fn open(file: &str) -> Result<Self> {
+        let database = Connection::open(file)?;
+        database.busy_timeout(BUSY_TIMEOUT)?;
+        database.execute_batch(
+            "CREATE TABLE IF NOT EXISTS tickets (id INT PRIMARY KEY, sold INT, fence BIGINT);
+             INSERT INTO tickets VALUES (1, 0, 0) ON CONFLICT DO NOTHING;",
+        )?;
+        Ok(Self(database))
     }
 
-    /// Replaces the number. If the token is lower than the token of an earlier write, this changes
-    /// nothing and returns `false`.
-    pub(crate) fn write(&self, sold: u32, token: FencingToken) -> anyhow::Result<bool> {
-        let token = Some(token);
-        let mut file = self.open()?;
-        if token < read_sales_record(&file)?.token {
-            return Ok(false);
-        }
-        file.set_len(0)?;
-        file.rewind()?;
-        serde_json::to_writer(file, &SalesRecord { sold, token })?;
-        Ok(true)
+    /// Shuts out all earlier holders. Call this before the first read. Otherwise an earlier holder
+    /// can write between that read and the next write. Returns `false` if a later holder has raised
+    /// the fence.
+    pub(crate) fn raise_fence(&self, token: FencingToken) -> Result<bool> {
+        let update = "UPDATE tickets SET fence = ?1 WHERE id = 1 AND fence <= ?1";
+        Ok(self.0.execute(update, [token.get()])? == 1)
     }
 
-    /// Opens and locks the file. So no other process can write between the comparison of the tokens
-    /// and the write.
-    fn open(&self) -> anyhow::Result<File> {
-        let mut options = File::options();
-        let options = options.read(true).write(true).create(true).truncate(false);
-        let file = options.open(&self.0)?;
-        file.lock()?;
-        Ok(file)
+    pub(crate) fn read_sold(&self) -> Result<u32> {
+        let select = "SELECT sold FROM tickets WHERE id = 1";
+        self.0.query_row(select, [], |row| row.get(0))
     }
-}
 
-fn read_sales_record(mut file: &File) -> anyhow::Result<SalesRecord> {
-    let mut json = String::new();
-    file.read_to_string(&mut json)?;
-    match &*json {
-        "" => Ok(SalesRecord::default()),
-        json => Ok(serde_json::from_str(json)?),
+    /// Returns `false` and changes nothing if a later holder has raised the fence.
+    pub(crate) fn write_sold(&self, sold: u32, token: FencingToken) -> Result<bool> {
+        let update = "UPDATE tickets SET sold = ?1 WHERE id = 1 AND fence = ?2";
+        Ok(self.0.execute(update, (sold, token.get()))? == 1)
     }
 }

@@ -29,11 +29,15 @@ pub(crate) async fn run(servers: &str, name: &str) -> anyhow::Result<()> {
         .disconnect_timeout(Duration::from_secs(1))
         .connect()
         .await?;
+    let retrying = zk.with_retry(RetryPolicy::default());
+    retrying.ensure(PROGRESS_PATH).await?;
     let mut roles = LeaderLatch::new(&zk, ELECTION_PATH, name).roles();
     while let Some(role) = roles.next().await {
-        match role? {
-            Role::Leader(term) => count_as_master(&zk, &term).await?,
-            _ => println!("is ready to become the master"),
+        match role {
+            Ok(Role::Leader(term)) => count_as_master(&zk, &term).await?,
+            Ok(_) => println!("is ready to become the master"),
+            // The candidate pauses and tries again.
+            Err(error) => eprintln!("{error}"),
         }
     }
     Ok(())

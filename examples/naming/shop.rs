@@ -52,6 +52,7 @@ async fn handle_orders(worker: &WorkerId, orders: &IdAllocator) -> anyhow::Resul
         let id = ids.next()?;
         // The id contains the time of its creation. If the shop still has the number after that
         // time, no other shop can create the same id. So a pause of this process does no harm.
+        // A suspended machine can, because its monotonic clock stands still.
         if !worker.is_held() {
             return Ok(());
         }

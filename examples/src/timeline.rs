@@ -10,7 +10,7 @@ use std::time::Instant;
 use anyhow::{Context, bail};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream, SelectAll};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 
@@ -80,10 +80,24 @@ impl ProcessTimeline {
     /// # Errors
     /// An error if the process has ended or never started.
     pub fn signal(&self, name: &str, signal: Signal, text: &str) -> anyhow::Result<()> {
+        self.print(name, text);
+        Ok(kill_process(self.pid(name)?, signal)?)
+    }
+
+    /// Lets a process continue that stops itself. An earlier signal would get lost, so this first
+    /// waits until the process has stopped.
+    ///
+    /// # Errors
+    /// An error if the process has ended or never started.
+    pub fn resume(&self, name: &str) -> anyhow::Result<()> {
+        waitid(WaitId::Pid(self.pid(name)?), WaitIdOptions::STOPPED)?;
+        self.signal(name, Signal::CONT, "<-- kill -CONT")
+    }
+
+    fn pid(&self, name: &str) -> anyhow::Result<Pid> {
         let process = self.processes.get(name).and_then(Child::id);
         let pid = process.and_then(|id| Pid::from_raw(id.try_into().ok()?));
-        self.print(name, text);
-        Ok(kill_process(pid.context("the process has ended")?, signal)?)
+        pid.context("the process has ended")
     }
 
     /// Prints the output of the processes up to a line that `wanted` accepts, and returns this

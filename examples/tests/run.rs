@@ -3,6 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use zk_testkit::{OpCode, TestServer};
@@ -94,14 +95,46 @@ async fn each_ticket_is_sold_once_although_a_lock_holder_hangs() {
     let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_distributed_lock"), &[]);
     for text in [
         "clerk-1   has the lock",
+        "clerk-2   has the lock",
+        "clerk-1   cannot sell",
         "sold ticket 1",
-        "kill -CONT",
-        "clerk-1   cannot sell ticket 1",
         "sold once",
     ] {
         read_until(&mut lines, text).await;
     }
     assert_exits_successfully(child).await;
+}
+
+/// The first clerk loses the lock before each of its steps, and continues before each step of the
+/// second clerk.
+#[tokio::test]
+async fn each_ticket_is_sold_once_whenever_a_former_holder_continues() {
+    const STEPS: [&str; 4] = ["fence", "read", "write", "release"];
+    let run_demo = async |first_step, second_step| {
+        let server = TestServer::start().await.unwrap();
+        let args = [&server.connect_string(), "demo", first_step, second_step];
+        let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_distributed_lock"), &args);
+        read_until(&mut lines, "sold once").await;
+        assert_exits_successfully(child).await;
+    };
+    let demos = STEPS.map(|first| STEPS.map(|second| run_demo(first, second)));
+    futures::future::join_all(demos.into_iter().flatten()).await;
+}
+
+#[tokio::test]
+async fn a_service_accepts_the_settings_of_a_later_version() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    let path = "/examples/config_center/settings";
+    zk.ensure(path).await.unwrap();
+    let settings = r#"{"workers": 4, "timeout": "2s", "region": "eu"}"#;
+    zk.set(path, settings).await.unwrap();
+
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("settings.json");
+    let args = [&server.connect_string(), "service", file.to_str().unwrap()];
+    let (_child, mut lines) = start_example(env!("CARGO_BIN_EXE_config_center"), &args);
+    read_until(&mut lines, "uses 4 workers").await;
 }
 
 #[tokio::test]
@@ -175,6 +208,25 @@ async fn a_table_distinguishes_crashed_agents_from_stopped_ones() {
         read_until(&mut lines, text).await;
     }
     assert_exits_successfully(child).await;
+}
+
+#[tokio::test]
+async fn an_agent_stops_during_an_outage() {
+    let server = TestServer::start().await.unwrap();
+    let proxy = server.proxy().await.unwrap();
+    let reports = proxy.wait_for_request(OpCode::SET_DATA);
+    let args = [&proxy.connect_string(), "agent", "host-1"];
+    let (mut child, _lines) = start_example(env!("CARGO_BIN_EXE_cluster_management"), &args);
+    reports.await;
+    let _outage = proxy.refuse_connections();
+    proxy.cut_connections();
+    // The next report begins in this time, and waits for a connection.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    let pid = Pid::from_raw(child.id().unwrap().cast_signed()).unwrap();
+    kill_process(pid, Signal::TERM).unwrap();
+    let exit = tokio::time::timeout(WAIT_TIMEOUT, child.wait()).await;
+    assert!(exit.unwrap().unwrap().code().is_some());
 }
 
 #[tokio::test]
