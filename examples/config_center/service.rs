@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use tracing_subscriber::filter::LevelFilter;
 use zk_client::Client;
 use zk_recipes::Config;
 use zk_recipes::config::ConfigOptions;
@@ -17,12 +16,7 @@ pub(crate) const SETTINGS_LINE_PREFIX: &str = "uses";
 /// service can start while no server is reachable.
 pub(crate) async fn run(servers: &str, file: PathBuf) -> anyhow::Result<()> {
     // `Config` logs the reason when it rejects settings.
-    tracing_subscriber::fmt()
-        .with_max_level(LevelFilter::WARN)
-        .with_target(false)
-        .with_ansi(false)
-        .without_time()
-        .init();
+    zk_examples::print_warnings();
     let zk = Client::builder().servers(servers).connect_in_background()?;
     let options = ConfigOptions::default().file(file);
     let config = Config::with_options(&zk, SETTINGS_PATH, options.check(Settings::validate));

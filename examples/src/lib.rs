@@ -5,6 +5,7 @@ mod timeline;
 
 pub use timeline::{OutputLine, ProcessTimeline};
 
+use tracing_subscriber::filter::LevelFilter;
 use zk_testkit::TestServer;
 
 /// The servers that an example uses.
@@ -42,4 +43,14 @@ pub async fn parse_arguments() -> anyhow::Result<(ExampleServers, Vec<&'static s
         timeline::end_with_parent()?;
     }
     Ok((servers, role))
+}
+
+/// Prints the warnings of the client and the recipes, in a form that fits a timeline.
+pub fn print_warnings() {
+    tracing_subscriber::fmt()
+        .with_max_level(LevelFilter::WARN)
+        .with_target(false)
+        .with_ansi(false)
+        .without_time()
+        .init();
 }

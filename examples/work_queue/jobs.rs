@@ -12,9 +12,6 @@ const JOBS_PATH: &str = "/examples/work_queue/jobs";
 /// The path of jobs that have failed too often.
 pub(crate) const DEAD_LETTER_PATH: &str = "/examples/work_queue/jobs-dead";
 
-/// How many times workers try a job.
-const ATTEMPTS_MAX: u32 = 3;
-
 /// An image to resize.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct ResizeJob {
@@ -24,7 +21,10 @@ pub(crate) struct ResizeJob {
 }
 
 pub(crate) fn job_queue(zk: &Client) -> Queue<ResizeJob> {
-    let options = QueueOptions::default().deliveries_max(ATTEMPTS_MAX);
+    // The seven pauses between the attempts take two minutes, so a job outlasts a short outage.
+    let options = QueueOptions::default()
+        .deliveries_max(8)
+        .redelivery_pause(Duration::from_secs(1));
     Queue::with_options(zk, JOBS_PATH, options.codec(Json))
 }
 

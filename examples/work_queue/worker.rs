@@ -1,10 +1,11 @@
-//! A worker. It takes jobs from the queue, one at a time.
+//! A worker. It resizes two images at a time.
 
 use std::time::Duration;
 
-use anyhow::ensure;
-use zk_client::Client;
-use zk_recipes::queue::Delivery;
+use tokio::signal::unix::{SignalKind, signal};
+use zk_client::{CancellationToken, Client};
+use zk_recipes::JobError;
+use zk_recipes::queue::Job;
 
 use crate::jobs::{self, ResizeJob};
 
@@ -17,33 +18,41 @@ pub(crate) const RESIZED_LINE_PREFIX: &str = "has resized image ";
 /// The time that a worker needs for an image.
 const TIME_PER_IMAGE: Duration = Duration::from_millis(300);
 
-/// Works until the process is killed.
+/// The number of jobs that a worker runs at the same time.
+const JOBS_MAX: usize = 2;
+
+/// Works until the process receives the signal TERM, and then finishes its jobs.
 pub(crate) async fn run(servers: &str) -> anyhow::Result<()> {
+    // The worker logs each failed job.
+    zk_examples::print_warnings();
+    let mut terminate = signal(SignalKind::terminate())?;
+    let shutdown = CancellationToken::new();
+    let on_signal = shutdown.clone();
+    tokio::spawn(async move {
+        terminate.recv().await;
+        on_signal.cancel();
+    });
+
     let zk = Client::builder()
         .servers(servers)
-        // If this worker is killed, another worker gets its job after this time.
+        // If this worker is killed, other workers get its jobs after this time.
         .disconnect_timeout(Duration::from_secs(1))
-        .connect()
-        .await?;
-    let mut jobs = jobs::job_queue(&zk).deliveries();
-    while let Some(job) = jobs.next().await {
-        if let Err(error) = resize(job?).await {
-            println!("cannot resize it: {error}");
-        }
-    }
-    Ok(())
+        .connect_in_background()?;
+    Ok(jobs::job_queue(&zk)
+        .work(JOBS_MAX, shutdown, resize)
+        .await?)
 }
 
-/// Does a job and removes it from the queue. After an error, the job is dropped and returns to the
-/// queue.
-async fn resize(job: Delivery<ResizeJob>) -> anyhow::Result<()> {
+/// The worker removes the job from the queue after `Ok`. If the process is killed just before that,
+/// another worker does the job again. So this function must be safe to repeat.
+async fn resize(job: Job<ResizeJob>) -> Result<(), JobError> {
     let ResizeJob { image, width } = job.item();
     println!("{STARTED_LINE_PREFIX}{image}");
-    // `run` stops the work if another worker can get the job.
-    job.run(tokio::time::sleep(TIME_PER_IMAGE)).await?;
-    ensure!(*width > 0, "the width is 0");
-    // If the worker is killed after this line, the job stays in the queue. Another worker then does
-    // it again.
+    if *width == 0 {
+        // Any other error would be tried again after a pause.
+        return Err(JobError::permanent("the width is 0"));
+    }
+    tokio::time::sleep(TIME_PER_IMAGE).await;
     println!("{RESIZED_LINE_PREFIX}{image}");
-    Ok(job.ack().await?)
+    Ok(())
 }

@@ -66,6 +66,9 @@
 //! | `zk_recipes_losses_total` | counter | locks, leaderships and other terms that were lost |
 //! | `zk_recipes_leader` | gauge | 1 while this process leads the election at `path` |
 //! | `zk_recipes_config_stale` | gauge | the number of stale [`Config`]s for `path` |
+//! | `zk_recipes_jobs_total` | counter | attempts of the jobs at `path`, by `result` |
+//! | `zk_recipes_job_wait_seconds` | histogram | time for which a job was due before an attempt |
+//! | `zk_recipes_job_seconds` | histogram | time for which a handler ran |
 //!
 //! The client handles sessions, lost replies and
 //! deletions. The recipes poll only for changes of ACLs, which fire no watch. Every wait ends when
@@ -85,6 +88,7 @@ mod guard;
 // `tests/guide` runs the examples, so they are no doctests.
 #[cfg(all(doc, not(doctest)))]
 pub mod guide;
+mod job;
 mod layout;
 pub mod lock;
 pub mod queue;
@@ -107,6 +111,7 @@ pub use fencing_token::FencingToken;
 pub use group::{Fleet, Group, PersistentNode, TtlNode};
 pub use guard::term::{LossPolicy, Term};
 pub use guard::{AnyGuard, Guard};
+pub use job::JobError;
 pub use layout::{Layout, escape_name};
 pub use lock::options::LockOptions;
 pub use lock::{MultiLock, Mutex, RwLock, Semaphore};

@@ -366,7 +366,7 @@ async fn a_delivery_gets_the_oldest_item_without_a_list() {
     for (_, proxy) in &clients {
         assert!(!requests(proxy).contains(&OpCode::GET_CHILDREN2));
     }
-    jobs.remove(20).nack().await.unwrap();
+    jobs.remove(20).release().await.unwrap();
     assert_eq!(streams[1].next().await.unwrap().unwrap().item(), "20");
 }
 

@@ -1,6 +1,6 @@
-//! Idle consumers of a queue: the bytes of an item, failed consumers, and bursts.
+//! Idle consumers of a queue: the bytes of an item, and of no item.
 //!
-//! The clock advances only when a test says so. So a slow machine wakes no further consumer.
+//! The clock advances only when a test says so. So a slow machine lets no further consumer claim.
 
 use std::time::{Duration, SystemTime};
 
@@ -8,47 +8,48 @@ use futures::future::join_all;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::advance;
-use zk_client::{Acl, Client, Id, Perms};
-use zk_recipes::queue::Items;
 use zk_recipes::{DelayQueue, Queue};
 use zk_testkit::{ErrorCode, OpCode};
 
 use crate::common::clock::{freeze_clock, start_server_on_real_clock};
-use crate::common::{ProxiedClient, or_timeout, run_until_blocked, start_with_client};
+use crate::common::{ProxiedClient, or_timeout, start_with_client};
 use crate::extensions::body_bytes;
 
-const LINE: &str = "/.zk-markers/idle|q";
-
-/// Longer than the head start of the consumers outside the line.
-const STEP: Duration = Duration::from_millis(50);
+/// The consumers whose delays end within one step collide, as if a claim took this long.
+const STEP: Duration = Duration::from_millis(5);
 
 #[tokio::test(start_paused = true)]
 async fn the_bytes_of_an_item_do_not_depend_on_the_backlog() {
-    expect_flat_bytes((4, 100), (4, 1000)).await;
+    let _clock = freeze_clock();
+    for has_claims in [false, true] {
+        let bytes = measure_bytes(4, 1000, has_claims).await;
+        assert!(bytes.per_item <= 4000, "{bytes:?}");
+        assert_eq!(bytes.per_idle_second, 0);
+    }
 }
 
 #[tokio::test(start_paused = true)]
 #[ignore = "long: cargo xtask test slow"]
-async fn the_bytes_of_an_item_hardly_depend_on_the_number_of_consumers() {
-    expect_flat_bytes((20, 0), (200, 0)).await;
-}
-
-/// Each load is a number of consumers, and a number of items that are not due.
-async fn expect_flat_bytes(small: (usize, usize), large: (usize, usize)) {
+async fn two_hundred_idle_sessions_stay_within_their_budget() {
     let _clock = freeze_clock();
     for has_claims in [false, true] {
-        let small = measure_item_bytes(small, has_claims).await;
-        let large = measure_item_bytes(large, has_claims).await;
-        assert!(
-            large <= 15_000 && 2 * large <= 3 * small,
-            "{small} and {large} bytes"
-        );
+        let bytes = measure_bytes(200, 0, has_claims).await;
+        assert!(bytes.per_item <= 100_000, "{bytes:?}");
+        assert!(bytes.per_idle_second <= 200 * 200, "{bytes:?}");
     }
 }
 
-/// Returns the bytes of all consumers for one item, with one item in 10 s.
-async fn measure_item_bytes((consumers, backlog): (usize, usize), has_claims: bool) -> usize {
+/// The bytes of all consumers.
+#[derive(Debug)]
+struct ConsumerBytes {
+    per_item: usize,
+    per_idle_second: usize,
+}
+
+/// `backlog` is the number of items that are not due.
+async fn measure_bytes(consumers: usize, backlog: usize, has_claims: bool) -> ConsumerBytes {
     const ITEMS: usize = 5;
+    const IDLE_SECONDS: usize = 60;
     let server = start_server_on_real_clock().await;
     let producer = ProxiedClient::connect(&server).await;
     let delayed = DelayQueue::new(&producer.zk, "/q");
@@ -61,31 +62,38 @@ async fn measure_item_bytes((consumers, backlog): (usize, usize), has_claims: bo
     let (done_sender, mut done) = mpsc::unbounded_channel();
     let mut tasks = JoinSet::new();
     let mut clients = Vec::new();
-    for length in 1..=consumers {
+    for _ in 0..consumers {
         let client = ProxiedClient::connect(&server).await;
+        let watches = client.proxy.wait_for_request(OpCode::ADD_WATCH);
         let queue = Queue::new(&client.zk, "/q");
         tasks.spawn(consume(queue, has_claims, done_sender.clone()));
-        wait_for_line_length(&client.zk, length).await;
+        or_timeout(watches).await;
         clients.push(client);
     }
 
     settle(&clients).await;
-    let before = sum_bytes(&clients);
-    for item in 0..ITEMS {
+    let start = sum_bytes(&clients);
+    for _ in 0..ITEMS {
         match backlog {
             0 => Queue::new(&producer.zk, "/q").put("").await.unwrap(),
             _ => delayed.put_after(Duration::ZERO, "").await.unwrap(),
         }
-        // Later items go to the same consumer without a delay.
-        if item == 0 {
-            settle(&clients).await;
-            advance(STEP).await;
-        }
-        or_timeout(done.recv()).await.unwrap();
         settle(&clients).await;
-        advance(Duration::from_secs(10)).await;
+        while done.try_recv().is_err() {
+            advance(STEP).await;
+            settle(&clients).await;
+        }
+        advance(Duration::from_secs(1)).await;
     }
-    (sum_bytes(&clients) - before) / ITEMS
+    let busy = sum_bytes(&clients);
+    for _ in 0..IDLE_SECONDS / 10 {
+        advance(Duration::from_secs(10)).await;
+        settle(&clients).await;
+    }
+    ConsumerBytes {
+        per_item: (busy - start) / ITEMS,
+        per_idle_second: (sum_bytes(&clients) - busy) / IDLE_SECONDS,
+    }
 }
 
 async fn consume(queue: Queue, has_claims: bool, done: mpsc::UnboundedSender<()>) {
@@ -99,90 +107,6 @@ async fn consume(queue: Queue, has_claims: bool, done: mpsc::UnboundedSender<()>
             items.next().await.unwrap().unwrap();
         }
         done.send(()).unwrap();
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn frozen_consumers_delay_an_item_by_less_than_two_seconds() {
-    let _clock = freeze_clock();
-    for (sessions, consumers_per_session) in [(1, 1), (2, 15), (15, 1)] {
-        let server = start_server_on_real_clock().await;
-        let mut clients = join_all((0..=sessions).map(|_| ProxiedClient::connect(&server))).await;
-        let mut consumers = Vec::new();
-        for client in &clients {
-            for _ in 0..consumers_per_session {
-                consumers.push(join_line(&client.zk, consumers.len() + 1).await);
-            }
-        }
-        let survivor = clients.pop().unwrap();
-        let _frozen = Vec::from_iter(clients.iter().map(ProxiedClient::isolate));
-        expect_item_in_time(survivor, consumers.pop().unwrap()).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_turns_of_consumers_that_are_not_polled_do_not_add_up() {
-    let _clock = freeze_clock();
-    let server = start_server_on_real_clock().await;
-    let client = ProxiedClient::connect_without_extensions(&server).await;
-    let mut consumers = Vec::new();
-    for length in 1..=50 {
-        consumers.push(join_line(&client.zk, length).await);
-    }
-    expect_item_in_time(client, consumers.pop().unwrap()).await;
-}
-
-/// Puts an item. The consumer must get it although only 1.5 s pass.
-async fn expect_item_in_time(client: ProxiedClient, mut consumer: Items) {
-    Queue::new(&client.zk, "/q").put("1").await.unwrap();
-    for _ in 0..30 {
-        settle(std::slice::from_ref(&client)).await;
-        advance(STEP).await;
-    }
-    assert_eq!(or_timeout(consumer.next()).await.unwrap().unwrap(), "1");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_burst_wakes_one_consumer_for_each_item_at_once() {
-    let _clock = freeze_clock();
-    let server = start_server_on_real_clock().await;
-    let clients = ProxiedClient::connect_many::<1>(&server).await;
-    let zk = &clients[0].zk;
-    let mut consumers = Vec::new();
-    for length in 1..=40 {
-        consumers.push(join_line(zk, length).await);
-    }
-    Queue::new(zk, "/q").put_all([""; 30]).await.unwrap();
-    settle(&clients).await;
-    advance(STEP).await;
-    for consumer in consumers.iter_mut().take(30) {
-        or_timeout(consumer.next()).await.unwrap().unwrap();
-    }
-    assert_eq!(zk.children(LINE).await.unwrap().names.len(), 10);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_consumer_that_cannot_use_the_line_watches_the_items() {
-    let _clock = freeze_clock();
-    let predecessor = format!("{LINE}/other-0000000000");
-    for forbidden in [LINE, &predecessor] {
-        let server = start_server_on_real_clock().await;
-        let clients = ProxiedClient::connect_many::<1>(&server).await;
-        let zk = &clients[0].zk;
-        zk.ensure(&predecessor).await.unwrap();
-        let acl = [Acl::new(Perms::ADMIN, Id::anyone())];
-        zk.set_acl(forbidden, acl).await.unwrap();
-
-        let queue = Queue::new(zk, "/q");
-        let mut items = queue.items();
-        let mut bytes = [0; 4];
-        for sum in &mut bytes {
-            assert!(run_until_blocked(zk, items.next()).await.is_none());
-            *sum = sum_bytes(&clients);
-        }
-        assert_eq!(bytes[2], bytes[3], "the consumer keeps sending requests");
-        queue.put("1").await.unwrap();
-        or_timeout(items.next()).await.unwrap().unwrap();
     }
 }
 
@@ -210,23 +134,6 @@ async fn a_take_that_loses_its_listed_child_returns_to_the_single_request() {
     let _race = proxy.inject_error(OpCode::GET_DATA, ErrorCode::NO_NODE);
     assert_eq!(client.zk.take("/q", "queue-").await.unwrap().len(), 1);
     assert_eq!(client.count_requests(OpCode::GET_CHILDREN2), 1);
-}
-
-/// Returns a consumer that waits at this position of the line. Nobody polls the consumer.
-async fn join_line(zk: &Client, position: usize) -> Items {
-    let mut items = Queue::new(zk, "/q").items();
-    tokio::select! {
-        item = items.next() => panic!("{item:?}"),
-        () = wait_for_line_length(zk, position) => items,
-    }
-}
-
-async fn wait_for_line_length(zk: &Client, length: usize) {
-    let is_shorter = async || {
-        let stat = zk.exists(LINE).await.unwrap();
-        stat.is_none_or(|stat| usize::try_from(stat.num_children).unwrap() < length)
-    };
-    or_timeout(async { while is_shorter().await {} }).await;
 }
 
 /// Waits until the clients have received all events, and send no further requests.

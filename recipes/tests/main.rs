@@ -15,6 +15,7 @@ mod fleet;
 mod group;
 mod guards;
 mod idle_consumers;
+mod jobs;
 mod latch;
 mod load;
 mod locks;

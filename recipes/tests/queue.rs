@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use zk_client::{Acl, Client, Id, Json, Perms};
 use zk_recipes::queue::{Deliveries, Delivery, Items, QueueFormat, QueueOptions};
 use zk_recipes::{DelayQueue, Error, LossReason, PriorityQueue, Queue};
-use zk_testkit::{Direction, ErrorCode, Frame, OpCode};
+use zk_testkit::{Direction, ErrorCode, OpCode};
 
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
@@ -18,8 +18,10 @@ use crate::common::{
     start_with_proxied_clients, use_test_runtime,
 };
 
+/// Its consumers give up any other item at once.
 fn number_queue(zk: &Client, path: &str) -> Queue<u32> {
-    Queue::with_options(zk, path, QueueOptions::default().codec(Json))
+    let options = QueueOptions::default().undecodable_age_max(Duration::ZERO);
+    Queue::with_options(zk, path, options.codec(Json))
 }
 
 async fn take_item(items: &mut Items) -> String {
@@ -223,9 +225,10 @@ struct Job {
 }
 
 #[tokio::test]
-async fn items_that_cannot_be_decoded_move_to_the_dead_items() {
+async fn old_items_that_cannot_be_decoded_move_to_the_dead_items() {
     let (_server, zk) = start_with_client().await;
-    let queue = Queue::<Job>::with_options(&zk, "/q", QueueOptions::default().codec(Json));
+    let options = QueueOptions::default().undecodable_age_max(Duration::ZERO);
+    let queue = Queue::<Job>::with_options(&zk, "/q", options.codec(Json));
     for number in 0..2 {
         Queue::new(&zk, "/q").put("not a job").await.unwrap();
         queue.put(&Job { number }).await.unwrap();
@@ -441,96 +444,9 @@ async fn consumers_with_overlapping_batches_take_each_item_once() {
     assert_eq!(seen, items);
 }
 
-const IDLE_CONSUMERS_DIR: &str = "/.zk-markers/idle|q";
-
 /// Options with which clients stay in a line until they are first, however slow the machine is.
 fn without_line_timeout() -> QueueOptions {
     QueueOptions::default().line_wait_max(Duration::from_secs(3600))
-}
-
-/// Adds a znode without a consumer to the line, and returns its path.
-async fn add_fake_waiter(zk: &Client) -> String {
-    zk.ensure(IDLE_CONSUMERS_DIR).await.unwrap();
-    let create = zk.create(format!("{IDLE_CONSUMERS_DIR}/lock-"), "");
-    create.sequential().await.unwrap().path().to_owned()
-}
-
-async fn wait_for_line_length(zk: &Client, length: i32) {
-    let is_shorter = async || {
-        let stat = zk.exists(IDLE_CONSUMERS_DIR).await.unwrap();
-        stat.is_none_or(|stat| stat.num_children < length)
-    };
-    or_timeout(async { while is_shorter().await {} }).await;
-}
-
-/// Returns a consumer that has lost the race for an item and waits at this position of the line.
-/// Nobody polls the consumer.
-async fn idle_consumer(client: &ProxiedClient, position: i32) -> Items {
-    let queue = Queue::with_options(&client.zk, "/q", without_line_timeout());
-    let _race = client
-        .proxy
-        .inject_error(OpCode::GET_DATA, ErrorCode::NO_NODE);
-    let mut items = queue.items();
-    tokio::select! {
-        item = items.next() => panic!("{item:?}"),
-        () = wait_for_line_length(&client.zk, position) => items,
-    }
-}
-
-#[tokio::test]
-async fn an_item_wakes_only_a_few_of_many_idle_consumers() {
-    use_test_runtime();
-    // In a line of up to 16 consumers, all are standbys.
-    const CONSUMERS: usize = 64;
-    const ITEMS: usize = 20;
-    let (server, zk) = start_with_client().await;
-    let clients = (0..CONSUMERS).map(|_| ProxiedClient::connect(&server));
-    let clients = futures::future::join_all(clients).await;
-    let consumers = clients
-        .iter()
-        .map(|client| Queue::with_options(&client.zk, "/q", without_line_timeout()).items());
-    let (taken, mut all) = tokio::sync::mpsc::unbounded_channel();
-    let mut tasks = tokio::task::JoinSet::new();
-    for mut items in consumers {
-        let taken = taken.clone();
-        tasks.spawn(async move { while taken.send(items.next().await).is_ok() {} });
-    }
-    let queue = Queue::new(&zk, "/q");
-    let mut pass_items = async || {
-        for _ in 0..ITEMS {
-            queue.put("item").await.unwrap();
-            or_timeout(all.recv()).await.unwrap().unwrap().unwrap();
-        }
-        let is_item =
-            |frame: &Frame| frame.is_event() && format!("{frame:?}").contains("/q/queue-");
-        let frames = clients.iter().flat_map(|client| client.proxy.frames());
-        frames.filter(is_item).count()
-    };
-    let before = pass_items().await;
-    let events = pass_items().await - before;
-    // A consumer that watches gets two events for an item: its creation and its deletion.
-    assert!(events <= 2 * ITEMS * CONSUMERS / 2, "{events} events");
-}
-
-/// The first consumer of the line is not polled, and the session of the second one expires.
-#[tokio::test]
-async fn an_idle_consumer_gets_the_item_that_those_before_it_do_not_take() {
-    let (server, zk) = start_with_client().await;
-    let connect = || ProxiedClient::connect_without_extensions(&server);
-    let (a, b, c) = (connect().await, connect().await, connect().await);
-    let queue = Queue::new(&zk, "/q");
-    queue.put("lost").await.unwrap();
-    // This znode keeps all consumers in the line until the item is gone.
-    let first = add_fake_waiter(&zk).await;
-    let _unpolled = idle_consumer(&a, 2).await;
-    let _expired = idle_consumer(&b, 3).await;
-    let mut last = idle_consumer(&c, 4).await;
-    zk.delete("/q/queue-0000000000").await.unwrap();
-    zk.delete(first).await.unwrap();
-    let _isolated = b.isolate();
-    b.expire_session(&server).await;
-    queue.put("1").await.unwrap();
-    assert_eq!(take_item(&mut last).await, "1");
 }
 
 #[tokio::test]
@@ -565,23 +481,6 @@ async fn free_room_wakes_one_of_the_waiting_producers() {
 #[test]
 fn an_acknowledgement_can_be_spawned_although_its_item_is_not_sync() {
     let _spawn = |job: Delivery<std::cell::Cell<u32>>| tokio::spawn(job.ack());
-}
-
-#[tokio::test]
-async fn a_consumer_behind_a_paused_consumer_gets_an_item() {
-    let (server, _zk) = start_with_client().await;
-    let client = ProxiedClient::connect_without_extensions(&server).await;
-    Queue::new(&client.zk, "/q").put("1").await.unwrap();
-    add_fake_waiter(&client.zk).await;
-    let _race = client
-        .proxy
-        .inject_error(OpCode::GET_DATA, ErrorCode::NO_NODE);
-    assert_eq!(
-        take_item(&mut Queue::new(&client.zk, "/q").items()).await,
-        "1"
-    );
-    let line = client.zk.exists(IDLE_CONSUMERS_DIR).await.unwrap().unwrap();
-    assert!(line.cversion > 1, "the consumer has not joined the line");
 }
 
 #[tokio::test]
@@ -677,6 +576,8 @@ async fn failed_items_come_back_alone_and_do_not_starve_the_others() {
         }
         client.wait_for_replies().await;
         skip_time(Duration::from_secs(1));
+        let has_claims = async || !sorted_children(&client.zk, "/q-claims").await.is_empty();
+        or_timeout(async { while has_claims().await {} }).await;
     }
 }
 
@@ -968,8 +869,8 @@ async fn the_longest_item_moves_to_the_dead_letters() {
     let delivery = or_timeout(deliveries.next()).await.unwrap().unwrap();
     // An older dead letter has the same name, and the first move stops after the copy.
     zk.ensure("/q-dead/queue-0000000000").await.unwrap();
-    delivery.nack().await.unwrap();
     let refused = proxy.inject_error(OpCode::MULTI, ErrorCode::BAD_VERSION);
+    delivery.nack().await.unwrap_err();
     or_timeout(async {
         while !queue.is_empty().await.unwrap() {
             assert!(run_until_blocked(&zk, deliveries.next()).await.is_none());

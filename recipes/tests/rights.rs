@@ -1,5 +1,7 @@
 //! Users with different rights share a recipe. The conformance suite has the rules for all recipes.
 
+use std::time::Duration;
+
 use zk_client::{Acl, Client, ErrorKind, Id, Json, Outcome, Perms};
 use zk_recipes::queue::{QueueFormat, QueueOptions};
 use zk_recipes::{AtomicLong, Config, ConfigStore, Queue, Registry, Semaphore, ServiceInstance};
@@ -155,8 +157,8 @@ async fn a_consumer_needs_only_the_rights_of_curators_consumer() {
 #[tokio::test]
 async fn a_consumer_that_may_not_add_items_can_move_one_to_the_dead_items() {
     let (_server, zk) = start_with_consumer().await;
-    let mut numbers =
-        Queue::<u32>::with_options(&zk, "/q", QueueOptions::default().codec(Json)).items();
+    let options = QueueOptions::default().undecodable_age_max(Duration::ZERO);
+    let mut numbers = Queue::<u32>::with_options(&zk, "/q", options.codec(Json)).items();
     let mut dead = Queue::new(&zk, "/q-dead").items();
     tokio::select! {
         item = numbers.next() => panic!("{item:?}"),

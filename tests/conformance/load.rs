@@ -157,6 +157,11 @@ const STATED_COSTS: &[(&str, &str, &str)] = &[
         guide_page!("values"),
         "lists the taken numbers",
     ),
+    (
+        "DelayQueue",
+        guide_page!("queues"),
+        "Each idle consumer watches the queue",
+    ),
     ("Config", guide_page!("configuration"), "lists the history"),
     (
         "Partitioner",

@@ -17,6 +17,7 @@ mod large_directory;
 mod load;
 mod network;
 mod outages;
+mod queue_fleet;
 mod reads;
 mod recipe;
 mod rights;
@@ -85,6 +86,10 @@ const RULES: &[(&str, Rule)] = &[
     ("growth", rules::znodes_and_costs_are_limited),
     ("starve", load::no_call_starves),
     ("flat", load::the_cost_of_a_call_is_flat),
+    ("spread", queue_fleet::jobs_spread_over_the_hosts),
+    ("broken", queue_fleet::a_broken_host_attracts_no_jobs),
+    ("retry", queue_fleet::the_pause_holds_for_all_hosts),
+    ("dead", queue_fleet::dead_hosts_delay_no_job),
     ("watch", rules::recipes_share_a_session),
 ];
 

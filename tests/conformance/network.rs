@@ -93,10 +93,14 @@ impl Network {
 }
 
 impl NetworkState {
-    /// Cuts the connection of the subject, and answers none of its attempts to connect.
+    /// Cuts all connections of the subject, and answers none of its attempts to connect.
     pub(super) fn take_subject_offline(&mut self) {
         self.is_subject_offline = true;
-        self.cut_subject();
+        for connection in &mut self.connections {
+            if connection.role == Role::Subject {
+                connection.cut();
+            }
+        }
     }
 
     /// Cuts the connection of the subject.

@@ -9,7 +9,9 @@ use metrics::{
     with_local_recorder,
 };
 use tokio::runtime::Builder;
-use zk_client::{GapCause, WatchEvent};
+use zk_client::{CancellationToken, GapCause, WatchEvent};
+use zk_recipes::Queue;
+use zk_recipes::queue::QueueOptions;
 use zk_testkit::TestServer;
 
 /// How often each metric was recorded, by name and labels, and the values of the gauges.
@@ -73,6 +75,36 @@ fn an_exporter_receives_the_metrics_of_locks_and_sessions() {
             1,
         ),
         ("zk_client_request_seconds op=getData code=OK", 1),
+    ] {
+        assert_eq!(seen.count(name), count, "{name}: {seen:?}");
+    }
+}
+
+#[test]
+fn an_exporter_receives_the_results_and_times_of_jobs() {
+    let seen = MetricCounts::default();
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let work = async {
+        let server = TestServer::start().await.unwrap();
+        let options = QueueOptions::default().deliveries_max(2);
+        let queue = Queue::with_options(&server.client().await.unwrap(), "/q", options);
+        queue.put_all(["good", "bad"]).await.unwrap();
+        let shutdown = CancellationToken::new();
+        let worker = queue.work(1, shutdown.clone(), |job| {
+            if job.earlier_deliveries() == 1 {
+                shutdown.cancel();
+            }
+            std::future::ready((job.item() == "good").then_some(()).ok_or("bad".into()))
+        });
+        worker.await.unwrap();
+    };
+    with_local_recorder(&seen, || runtime.block_on(work));
+    for (name, count) in [
+        ("zk_recipes_jobs_total path=/q result=done", 1),
+        ("zk_recipes_jobs_total path=/q result=failed", 1),
+        ("zk_recipes_jobs_total path=/q result=dead", 1),
+        ("zk_recipes_job_wait_seconds path=/q", 3),
+        ("zk_recipes_job_seconds path=/q", 3),
     ] {
         assert_eq!(seen.count(name), count, "{name}: {seen:?}");
     }

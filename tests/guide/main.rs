@@ -57,6 +57,7 @@ impl Effect {
     fn of_endless_example(page: &str, function: &str) -> Option<Self> {
         let (path, text) = match (page.strip_prefix("docs/applications/")?, function) {
             ("first-program.md", "main") => ("/reports/latest", "fencing token"),
+            ("queues.md", "resize_images") => ("/jobs-claims", ""),
             ("tasks.md", "import") => ("/import/locks/orders", ""),
             ("tasks.md", "replicate") => ("/copy/progress/orders", "41"),
             _ => return None,

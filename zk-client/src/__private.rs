@@ -9,7 +9,7 @@
 //! | `ClientBuilder`, `Error`, `Create`, `ChildPages`, `Take`, `Txn` | the file of the type |
 
 pub use crate::net::connect_string::ConnectString;
-pub use crate::ops::acl_copy::has_same_readers;
+pub use crate::ops::acl_copy::{has_hidden_hash, has_same_readers};
 pub use crate::ops::admin::ReadSnapshot;
 pub use crate::ops::derived_acl::AclRule;
 pub use crate::ops::marker::MARKER_DIRECTORY;

@@ -8,7 +8,7 @@
 //! The version of the staged znode starts at zero in each rollout. So each transaction that ends a
 //! rollout also writes the value, whose version shows a promotion that its rollout is over.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use bytes::Bytes;
 use tracing::warn;
@@ -23,6 +23,7 @@ use crate::error::{Error, Result, is_applied};
 use crate::layout::child_path;
 use crate::support::arguments::{check_path, check_share};
 use crate::support::attempts::RetryExt;
+use crate::support::clock::from_unix_ms;
 use crate::support::stale_reads::{is_stale_method, sync_unless_read_only};
 
 /// The number of revisions that the history keeps.
@@ -217,7 +218,7 @@ impl<T, C> ConfigStore<T, C> {
             match self.revisions().read(number).await {
                 Ok(node) => history.push(Revision {
                     number,
-                    time: UNIX_EPOCH + Duration::from_millis(node.stat.ctime.unsigned_abs()),
+                    time: from_unix_ms(node.stat.ctime),
                     value: self.codec.decode(&node.data).map_err(Into::into),
                     data: node.data,
                 }),

@@ -29,7 +29,7 @@ use crate::guard::term::Term;
 /// ```
 pub trait Guard: Deref<Target = Term> + Send {
     /// Ends the term, and waits until other clients can get what this guard holds. An earlier loss
-    /// is not an error. A [`Delivery`](crate::queue::Delivery) returns its item to the queue.
+    /// is not an error. A [`Delivery`](crate::queue::Delivery) returns its item without a pause.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.

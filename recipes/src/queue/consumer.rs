@@ -1,316 +1,208 @@
-//! How a consumer finds its next items.
+//! How a consumer finds its next items (ADR 32).
 //!
 //! ```text
-//!    start
-//!      │     the queue has children
-//!      ▼     and the server may choose
-//!   Checking ─────────────────────────► Taking ◄──┐ the take
-//!    ▲   │                               │ ▲ └────┘ gets items
-//!    │   │ otherwise    the take is empty│ │
-//!    │   ▼                               │ │ 100 items without a wait,
-//!    │  Listing ◄────────────────────────┘ │ or many claims
-//!    │   └───────────► Watching ───────────┘
-//!    │                   │  ▲
-//!    │   no item is due, │  │ woken with
-//!    │   and the consumer│  │ its list
-//!    │   is not needed   ▼  │
-//!    └────────────────── InLine
-//!     woken without a list
+//!          ┌──────────┐  the server finds no item, or cannot choose  ┌──────────┐
+//!  start ─►│ Draining │─────────────────────────────────────────────►│ Watching │
+//!          │          │◄─────────────────────────────────────────────│          │
+//!          └──────────┘       the server can choose from a backlog   └──────────┘
 //! ```
 //!
-//! A watching consumer receives events for each item. So a consumer that is not needed waits in a
-//! line (`idle_line.rs`). That is a consumer that finds no item at its start or after `Taking`,
-//! or that has missed several items in a row. The consumer that got the last item tries first. So
-//! the same few consumers do the work and keep their lists, and the line does not move.
+//! A *draining* consumer lets `zk-server` choose the oldest items, and watches nothing. A
+//! *watching* consumer follows the queue in [`UnclaimedItems`], and waits there for an item.
 
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
 use futures::{Stream, StreamExt, stream};
 use tokio::task::JoinError;
 use zk_client::{ErrorKind, Outcome};
 use zk_proto::OpCode;
 
-use super::idle_line::wait_in_idle_line;
-use super::item_node::ItemDecoder;
 use super::state::QueueState;
 use super::unclaimed_items::UnclaimedItems;
 use crate::error::{Error, Result, is_write_conflict};
-use crate::layout::Rank;
+use crate::layout::{QueueFormat, Rank};
 use crate::support::arguments::invalid_argument;
-use crate::support::attempts::{RetryExt, TaskBackoff};
+use crate::support::attempts::TaskBackoff;
 
 /// The most items that a consumer takes at once.
 const BATCH_ITEMS_MAX: usize = 1000;
 
-/// After this number of items without a wait, a consumer that can take stops watching.
-const ITEMS_BEFORE_UNWATCH: usize = 100;
+/// One of the two ways to get items: a consumer claims them, or it removes them.
+pub(super) trait ItemSource: Send + Sync {
+    type Item: Send;
 
-/// A consumer with a short list joins the line after it has missed this many items in a row.
-const MISSES_BEFORE_LINE: usize = 3;
+    /// Whether the server may choose the items.
+    fn may_take(&self) -> bool;
 
-/// A missed item costs about as many bytes as this number of names in a list. A consumer gives up
-/// its list only when the misses have cost as much as another list.
-const NAMES_PER_MISS: usize = 32;
+    /// Prepares the directories, before the consumer watches them.
+    fn prepare(&self) -> impl Future<Output = Result<()>> + Send;
 
-/// With more claims, many consumers work at once, and each would receive the events of all others.
-/// A consumer that can take then watches neither during its work nor afterwards.
-const WATCHED_CLAIMS_MAX: usize = 16;
-
-/// One attempt to take a batch of at most this size. The result can be empty.
-type TakeAttempt<T, B> =
-    for<'a> fn(&'a mut Consumer, ItemDecoder<T>, usize) -> BoxFuture<'a, Result<Vec<B>>>;
+    /// Makes one attempt to get the items.
+    fn fetch(
+        &self,
+        choice: ItemChoice,
+    ) -> impl Future<Output = Result<FetchedItems<Self::Item>>> + Send;
+}
 
 /// The items for the next attempt of a consumer.
 pub(super) enum ItemChoice {
-    /// The server chooses among the names with this prefix.
-    Take(String),
+    /// The server chooses at most `count` items among the names with this prefix.
+    Take { prefix: String, count: usize },
     /// The consumer's own choice.
     Names(Vec<String>),
 }
 
-/// Finds the items for one stream.
-pub(super) struct Consumer {
-    queue: Arc<QueueState>,
-    /// Whether the server may choose the items.
-    may_take: bool,
-    state: ConsumerState,
-    /// The number of items that the queue had ready without a wait.
-    consecutive_items: usize,
-    /// How often in a row other consumers were faster. With `None`, the consumer joins the line as
-    /// soon as no item is due.
-    misses: Option<usize>,
-    /// Whether the last attempt was a take without items. The server may lack or refuse takes.
-    has_take_failed: bool,
+/// The result of one attempt.
+pub(super) struct FetchedItems<I> {
+    pub(super) items: Vec<I>,
+    /// The names of the items that the consumer did not get, with the reasons.
+    pub(super) errors: Vec<(String, zk_client::Error)>,
+    /// Whether an item has disappeared after the consumer had read it.
+    pub(super) is_item_gone: bool,
 }
 
-enum ConsumerState {
-    /// Reads the number of children, because a take from an empty queue is a useless write.
-    Checking,
-    /// Lets the server choose the items, and watches nothing.
-    Taking,
-    /// Lists the items and the claims.
-    Listing,
-    /// Follows the events, and competes for the items that are due.
-    Watching(Box<UnclaimedItems>),
-    /// Waits until the other consumers leave items.
-    InLine(Box<UnclaimedItems>),
-}
-
-impl Consumer {
-    pub(super) fn new(queue: &Arc<QueueState>, may_take: bool) -> Self {
+impl<I> FetchedItems<I> {
+    pub(super) const fn new(items: Vec<I>) -> Self {
         Self {
-            queue: Arc::clone(queue),
-            may_take,
-            state: ConsumerState::Checking,
-            consecutive_items: 0,
-            misses: None,
-            has_take_failed: false,
+            items,
+            errors: Vec::new(),
+            is_item_gone: false,
         }
     }
+}
 
-    pub(super) const fn queue(&self) -> &Arc<QueueState> {
-        &self.queue
-    }
-
-    /// Repeats `take`, after an error with a pause. The stream ends when no attempt can succeed.
-    pub(super) fn into_stream<T: 'static, B>(
-        self,
-        decode: ItemDecoder<T>,
-        count: usize,
-        take: TakeAttempt<T, B>,
-    ) -> impl Stream<Item = Result<Vec<B>>> {
-        let queue = &self.queue;
-        let backoff = TaskBackoff::new(&queue.zk, &queue.path);
-        stream::unfold((self, decode, backoff, None), move |state| async move {
-            let (mut consumer, decode, mut backoff, last_error) = state;
+/// Returns batches of at most `count` items. The stream pauses after an error, and ends when no
+/// attempt can succeed.
+pub(super) fn consume<S: ItemSource>(
+    queue: &Arc<QueueState>,
+    source: S,
+    count: usize,
+) -> impl Stream<Item = Result<Vec<S::Item>>> + use<S> {
+    let consumer = Consumer {
+        queue: Arc::clone(queue),
+        source,
+        backoff: TaskBackoff::new(&queue.zk, &queue.path),
+        watched_items: None,
+    };
+    stream::unfold(
+        (consumer, None),
+        move |(mut consumer, last_error)| async move {
             if let Some(error) = last_error.filter(needs_pause) {
                 // The application has received the error that ends the stream.
-                backoff.pause(error).await.ok()?;
+                consumer.backoff.pause(error).await.ok()?;
             }
-            let batch = consumer
-                .next_batch(&decode, count, take, &mut backoff)
-                .await;
+            let batch = consumer.next_batch(count).await;
             let error = batch.as_ref().err().cloned();
-            Some((batch, (consumer, decode, backoff, error)))
-        })
-        .fuse()
-    }
+            Some((batch, (consumer, error)))
+        },
+    )
+    .fuse()
+}
 
-    /// Repeats `take` until it returns items, or an error that the application must see.
-    async fn next_batch<T, B>(
-        &mut self,
-        decode: &ItemDecoder<T>,
-        count: usize,
-        take: TakeAttempt<T, B>,
-        backoff: &mut TaskBackoff,
-    ) -> Result<Vec<B>> {
-        let queue = &self.queue;
-        queue.options.check(&queue.path)?;
+/// Finds the items for one stream.
+struct Consumer<S> {
+    queue: Arc<QueueState>,
+    source: S,
+    backoff: TaskBackoff,
+    /// `None` while the consumer is draining.
+    watched_items: Option<UnclaimedItems>,
+}
+
+impl<S: ItemSource> Consumer<S> {
+    /// Repeats attempts until one returns items, or an error that the application must see.
+    async fn next_batch(&mut self, count: usize) -> Result<Vec<S::Item>> {
+        self.queue.options.check(&self.queue.path)?;
         if count == 0 {
             return Err(invalid_argument("count", count, "more than zero"));
         }
 
         let mut count = count.min(BATCH_ITEMS_MAX);
         loop {
-            match take(self, Arc::clone(decode), count).await {
+            let batch = self.try_next_batch(count).await;
+            if batch.is_err() {
+                self.watched_items = None;
+            }
+            match batch {
                 Ok(batch) if batch.is_empty() => {}
                 // The claims of a batch compete for the room that may suffice for one of them.
                 Err(error) if count > 1 && error.kind() == Some(&ErrorKind::QuotaExceeded) => {
                     count = 1;
                 }
-                Err(error) if is_harmless(&error) => backoff.pause(error).await?,
+                Err(error) if is_harmless(&error) => self.backoff.pause(error).await?,
                 result => return result,
             }
         }
     }
 
-    /// Changes the state until the queue probably has items for this consumer.
-    pub(super) async fn wait_for_items(&mut self, count: usize) -> Result<ItemChoice> {
-        use ConsumerState::{Checking, InLine, Listing, Taking, Watching};
-        loop {
-            // After an error, the consumer begins again.
-            let state = std::mem::replace(&mut self.state, Checking);
-            self.state = match state {
-                Checking if self.prefix_for_take().is_none() => Listing,
-                Checking => {
-                    if self.has_children().await? {
-                        Taking
-                    } else {
-                        Listing
-                    }
-                }
-                Taking => match self.prefix_for_take() {
-                    Some(prefix) => {
-                        self.state = Taking;
-                        return Ok(ItemChoice::Take(prefix));
-                    }
-                    None => Listing,
-                },
-                Listing => Watching(Box::new(UnclaimedItems::open(&self.queue).await?)),
-                Watching(mut items) => match self.watch_items(&mut items, count).await? {
-                    Some(names) => {
-                        self.state = Watching(items);
-                        return Ok(self.to_choice(names));
-                    }
-                    None => InLine(items),
-                },
-                InLine(items) => {
-                    self.misses = Some(0);
-                    match wait_in_idle_line(&self.queue, *items, count).await? {
-                        Some(items) => Watching(Box::new(items)),
-                        None => Checking,
-                    }
-                }
-            };
-        }
-    }
-
-    /// Records that the server has chosen items for this consumer.
-    pub(super) fn on_taken(&mut self) {
-        if let ConsumerState::Watching(items) = &mut self.state {
-            // The queue may be empty again soon, and a new watch would cost a list.
-            let claims = items.count_claims();
-            if self.consecutive_items < ITEMS_BEFORE_UNWATCH && claims <= WATCHED_CLAIMS_MAX {
-                self.misses = Some(0);
-                return;
+    /// The result is empty if other consumers were faster.
+    async fn try_next_batch(&mut self, count: usize) -> Result<Vec<S::Item>> {
+        self.source.prepare().await?;
+        let may_take = match &mut self.watched_items {
+            // Only a watching consumer can back off.
+            None => !self.queue.failed_items().has_last_job_failed(),
+            Some(items) => {
+                items.wait_for_item().await?;
+                // The server knows only the order of arrival.
+                items.is_next_item_plain()
             }
-        }
-        self.state = ConsumerState::Taking;
-        self.misses = None;
-    }
-
-    /// Records that the server has found no item, or cannot choose.
-    pub(super) fn on_empty_take(&mut self) {
-        match self.state {
-            ConsumerState::Watching(_) => self.has_take_failed = true,
-            _ => self.state = ConsumerState::Listing,
-        }
-    }
-
-    /// Records the items that this consumer chose but did not get.
-    /// `is_item_gone` means that an item has disappeared after the consumer had read it.
-    pub(super) async fn on_named_attempt(
-        &mut self,
-        errors: &[(String, zk_client::Error)],
-        is_item_gone: bool,
-    ) -> Result<()> {
-        self.has_take_failed = false;
-        let has_conflict = errors.iter().any(|(_, error)| is_write_conflict(error));
-        let has_lost_race = is_item_gone || has_conflict;
-        if has_lost_race {
-            self.count_miss();
-        } else {
-            self.misses = Some(0);
-        }
-
-        let mut items = match std::mem::replace(&mut self.state, ConsumerState::Checking) {
-            ConsumerState::Watching(items) => items,
-            _ => Box::new(UnclaimedItems::open(&self.queue).await?),
         };
-        items.adjust_choice_window(has_lost_race);
-        for (name, error) in errors {
-            items.on_item_error(name, error).await?;
-        }
-        self.state = ConsumerState::Watching(items);
-        Ok(())
-    }
-
-    /// Waits for at most `count` items that are due. Returns `None` if this consumer is not needed.
-    async fn watch_items(
-        &mut self,
-        items: &mut UnclaimedItems,
-        count: usize,
-    ) -> Result<Option<Vec<String>>> {
-        loop {
-            if let Some(names) = items.choose_due_items(count).await? {
-                let names = self.queue.limit_batch(names);
-                self.consecutive_items += names.len();
-                return Ok(Some(names));
-            }
-            self.consecutive_items = 0;
-            if self.has_take_failed {
-                self.has_take_failed = false;
-                self.count_miss();
-            }
-            let misses_max = MISSES_BEFORE_LINE + items.name_count() / NAMES_PER_MISS;
-            if self.misses.is_none_or(|misses| misses >= misses_max) {
-                return Ok(None);
-            }
-
-            // After a miss, the consumer lets the winner go first, but still precedes the line.
-            let head_start = items.head_start() / 2;
-            items.wait_until_due().await?;
-            if self.misses != Some(0) && items.count_due_after(head_start).await? == 0 {
-                self.count_miss();
+        if may_take && let Some(prefix) = self.prefix_for_take() {
+            let batch = self.fetch(ItemChoice::Take { prefix, count }).await?;
+            if !batch.is_empty() {
+                // With a backlog, each consumer would receive the events of all others for nothing.
+                if !self.queue.failed_items().has_last_job_failed() {
+                    self.watched_items.take_if(|items| items.has_backlog());
+                }
+                return Ok(batch);
             }
         }
-    }
 
-    fn count_miss(&mut self) {
-        self.misses = self.misses.map(|misses| misses + 1);
-    }
-
-    async fn has_children(&self) -> Result<bool> {
-        let zk = self.queue.zk.until_answered();
-        let stat = zk.exists(self.queue.items_path()).await?;
-        Ok(stat.is_some_and(|stat| stat.num_children > 0))
-    }
-
-    /// Uses the names only once after each failed take, because they lose against other takes.
-    fn to_choice(&self, names: Vec<String>) -> ItemChoice {
-        // The server knows only the order of arrival.
-        let format = self.queue.options.format;
-        let mut keys = names.iter().filter_map(|name| format.parse(name));
-        let has_ranks = keys.any(|key| key.rank != Rank::Arrival);
-        match self.prefix_for_take() {
-            Some(prefix) if !has_ranks && !self.has_take_failed => ItemChoice::Take(prefix),
-            _ => ItemChoice::Names(names),
+        let Some(items) = &mut self.watched_items else {
+            self.watch().await?;
+            return Ok(Vec::new());
+        };
+        let names = items.choose_due_items(count).await?;
+        if names.is_empty() {
+            return Ok(Vec::new());
         }
+        self.fetch(ItemChoice::Names(self.queue.limit_batch(names)))
+            .await
     }
 
+    /// Makes an attempt, and learns from the items that it did not get.
+    async fn fetch(&mut self, choice: ItemChoice) -> Result<Vec<S::Item>> {
+        let is_own_choice = matches!(choice, ItemChoice::Names(_));
+        let fetched = self.source.fetch(choice).await?;
+        if is_own_choice {
+            let has_conflict = fetched
+                .errors
+                .iter()
+                .any(|(_, error)| is_write_conflict(error));
+            let has_lost_race = fetched.is_item_gone || has_conflict;
+            self.watch().await?.adjust_choice_window(has_lost_race);
+        }
+        for (name, error) in &fetched.errors {
+            self.watch().await?.on_item_error(name, error).await?;
+        }
+        Ok(fetched.items)
+    }
+
+    /// Begins to watch, unless the consumer already does.
+    async fn watch(&mut self) -> Result<&mut UnclaimedItems> {
+        let items = match self.watched_items.take() {
+            Some(items) => items,
+            None => UnclaimedItems::open(&self.queue).await?,
+        };
+        Ok(self.watched_items.insert(items))
+    }
+
+    /// The prefix of the items that come first, unless the consumer has to choose among the items.
     fn prefix_for_take(&self) -> Option<String> {
-        self.queue.prefix_for_take().filter(|_| self.may_take)
+        let format = self.queue.options.format;
+        let is_in_order = matches!(format, QueueFormat::Curator | QueueFormat::Simple)
+            && self.queue.failed_items().is_empty();
+        let prefix = format.prefix(Rank::Arrival);
+        prefix.filter(|_| is_in_order && self.source.may_take())
     }
 }
 

@@ -5,14 +5,17 @@
 //! Otherwise a late acknowledgement would delete a new item on which nobody has worked.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::try_join_all;
 use tracing::warn;
-use zk_client::{CodecError, Handle, Node, Outcome, RetryPolicy, Txn, Zxid};
+use zk_client::{CodecError, Handle, Node, Outcome, RetryPolicy, Stat, Txn, Zxid};
 
 use super::state::QueueState;
 use crate::error::Result;
+use crate::layout::{ItemKey, Rank};
 use crate::support::attempts::{Attempt, RetryExt, repeat};
+use crate::support::clock::{from_unix_ms, wall_clock_now};
 
 /// The decoding half of a queue's codec.
 pub(super) type ItemDecoder<T> = Arc<dyn Fn(&[u8]) -> Result<T, CodecError> + Send + Sync>;
@@ -26,7 +29,8 @@ pub(super) struct ItemNode<T> {
 }
 
 impl QueueState {
-    /// Reads and decodes a znode. Returns `None` if it has moved to the dead items instead.
+    /// Reads and decodes a znode. Returns `None` if it has become a dead letter instead, or if this
+    /// consumer leaves it to the others.
     pub(super) async fn read_item_node<T>(
         &self,
         zk: &Handle,
@@ -34,33 +38,38 @@ impl QueueState {
         decode: &ItemDecoder<T>,
     ) -> Result<Option<ItemNode<T>>> {
         let node = zk.get(self.item_path(name)).await?;
-        let Some(items) = self.decode_items(name, &node, decode) else {
-            self.move_to_dead_items(zk, name, node).await?;
+        if self.has_no_delivery_left(node.stat.version.cast_unsigned()) {
+            // The consumer of the last delivery has crashed, or could not move the item.
+            let cause = "the item was delivered too often";
+            self.move_to_dead_items(zk, name, node, None, cause).await?;
             return Ok(None);
-        };
-        let name = name.to_owned();
-        Ok(Some(ItemNode { name, node, items }))
+        }
+        match self.decode_items(name, &node, decode) {
+            Ok(items) => {
+                let name = name.to_owned();
+                Ok(Some(ItemNode { name, node, items }))
+            }
+            Err(error) => {
+                self.on_undecodable_item(zk, name, node, &error).await?;
+                Ok(None)
+            }
+        }
     }
 
-    /// Returns `None` if the znode belongs to the dead items. Data in another format counts as one
-    /// item.
+    pub(super) fn has_no_delivery_left(&self, deliveries: u32) -> bool {
+        self.options
+            .deliveries_max
+            .is_some_and(|max| deliveries >= max)
+    }
+
+    /// Data in another format counts as one item.
     pub(super) fn decode_items<T>(
         &self,
         name: &str,
         node: &Node,
         decode: &ItemDecoder<T>,
-    ) -> Option<Vec<T>> {
-        let options = &self.options;
-        let deliveries = node.stat.version.cast_unsigned();
-        if options.deliveries_max.is_some_and(|max| deliveries >= max) {
-            warn!(
-                path = self.item_path(name),
-                "the item was delivered too often"
-            );
-            return None;
-        }
-
-        let encoded_items = match options.format.decode(node.data.clone()) {
+    ) -> Result<Vec<T>, CodecError> {
+        let encoded_items = match self.options.format.decode(node.data.clone()) {
             Some(items) if !items.is_empty() => items,
             _ => {
                 warn!(
@@ -70,13 +79,42 @@ impl QueueState {
                 vec![node.data.clone()]
             }
         };
-        match encoded_items.iter().map(|item| decode(item)).collect() {
-            Ok(items) => Some(items),
-            Err(error) => {
-                warn!(path = self.item_path(name), %error, "the item cannot be decoded");
-                None
-            }
+        encoded_items.iter().map(|item| decode(item)).collect()
+    }
+
+    /// How long ago an item was added or, if it has a delay, became due.
+    pub(super) fn item_age(&self, name: &str, stat: &Stat) -> Duration {
+        let mut due = from_unix_ms(stat.ctime);
+        if let Some(ItemKey {
+            rank: Rank::At(ms), ..
+        }) = self.options.format.parse(name)
+        {
+            due = due.max(from_unix_ms(ms));
         }
+        wall_clock_now().duration_since(due).unwrap_or_default()
+    }
+
+    /// Leaves the item to another version of the program, unless it has waited for too long.
+    async fn on_undecodable_item(
+        &self,
+        zk: &Handle,
+        name: &str,
+        node: Node,
+        error: &CodecError,
+    ) -> Result<()> {
+        let age = self.item_age(name, &node.stat);
+        let time_left = self.options.undecodable_age_max.saturating_sub(age);
+        if time_left.is_zero() {
+            let cause = format!("cannot decode the item: {error}");
+            return self.move_to_dead_items(zk, name, node, None, &cause).await;
+        }
+        warn!(
+            path = self.item_path(name),
+            %error,
+            "cannot decode the item; leaving it to other consumers until undecodable_age_max"
+        );
+        self.skip_item(name, time_left);
+        Ok(())
     }
 }
 

@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{join, join_all, ready};
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use tracing::warn;
 use zk_client::{Acl, ErrorKind, Handle, Outcome, Zxid};
 
-use super::consumer::{Consumer, ItemChoice};
+use super::consumer::{FetchedItems, ItemChoice, ItemSource, consume};
 use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
 use super::removal_task::{RevocableItems, run_removal};
 use super::state::QueueState;
@@ -39,88 +39,89 @@ named_stream! {
     ItemBatches<T = Bytes> => Result<Vec<T>>
 }
 
-pub(super) fn stream_items<T: Send + 'static>(
-    consumer: Consumer,
-    decode: ItemDecoder<T>,
-) -> Items<T> {
-    let batches = consumer.into_stream(decode, 1, |consumer, decode, count| {
-        remove_batch(consumer, decode, count).boxed()
-    });
+pub(super) fn stream_items<T: Send + 'static>(source: RemovalSource<T>) -> Items<T> {
+    let batches = consume(&Arc::clone(&source.queue), source, 1);
     let items = batches.map_ok(|nodes| stream::iter(nodes.into_iter().flatten()).map(Ok));
     Items::new(items.try_flatten())
 }
 
 pub(super) fn stream_batches<T: Send + 'static>(
-    consumer: Consumer,
-    decode: ItemDecoder<T>,
+    source: RemovalSource<T>,
     count: usize,
 ) -> ItemBatches<T> {
-    let batches = consumer.into_stream(decode, count, |consumer, decode, count| {
-        remove_batch(consumer, decode, count).boxed()
-    });
+    let batches = consume(&Arc::clone(&source.queue), source, count);
     let batches = batches.map_ok(|nodes| Vec::from_iter(nodes.into_iter().flatten()));
     // A client that closes may have put back the whole batch.
     ItemBatches::new(batches.try_filter(|batch| ready(!batch.is_empty())))
 }
 
-/// Makes one attempt to remove at most `count` znodes. The result can be empty.
-async fn remove_batch<T: Send + 'static>(
-    consumer: &mut Consumer,
-    decode: ItemDecoder<T>,
-    count: usize,
-) -> Result<Vec<RevocableItems<RemovedNode<T>>>> {
-    let prefix = match consumer.wait_for_items(count).await? {
-        ItemChoice::Take(prefix) => prefix,
-        ItemChoice::Names(names) => return remove_named_items(consumer, decode, names).await,
-    };
-    let take = Arc::clone(consumer.queue()).take(prefix, decode, count);
-    let taken = run_removal(&consumer.queue().zk, take).await?;
-    if taken.is_empty() {
-        consumer.on_empty_take();
-    } else {
-        consumer.on_taken();
-    }
-    Ok(taken)
+/// Removes the items that a consumer has chosen.
+pub(super) struct RemovalSource<T> {
+    pub(super) queue: Arc<QueueState>,
+    pub(super) decode: ItemDecoder<T>,
+    /// Whether the codec can decode every item.
+    pub(super) is_raw: bool,
 }
 
-/// Reads the znodes with these names, and deletes the readable ones together.
-async fn remove_named_items<T: Send + 'static>(
-    consumer: &mut Consumer,
-    decode: ItemDecoder<T>,
-    names: Vec<String>,
-) -> Result<Vec<RevocableItems<RemovedNode<T>>>> {
-    let queue = Arc::clone(consumer.queue());
-    let session = queue.zk.until_answered().live_session().await?;
-    let reads = names
-        .iter()
-        .map(|name| queue.read_with_acl(&session, name, &decode));
-    let reads = join_all(reads).await;
+impl<T: Send + 'static> ItemSource for RemovalSource<T> {
+    type Item = RevocableItems<RemovedNode<T>>;
 
-    let mut nodes = Vec::new();
-    let mut errors = Vec::new();
-    for (name, read) in names.into_iter().zip(reads) {
-        match read {
-            Ok(node) => nodes.extend(node),
-            Err(Error::Client(error)) => errors.push((name, error)),
-            Err(error) => return Err(error),
+    /// The consumer must first read an item that it may have to leave, or that may be dead.
+    fn may_take(&self) -> bool {
+        self.is_raw && self.queue.options.deliveries_max.is_none()
+    }
+
+    async fn prepare(&self) -> Result<()> {
+        Ok(())
+    }
+
+    async fn fetch(&self, choice: ItemChoice) -> Result<FetchedItems<Self::Item>> {
+        match choice {
+            ItemChoice::Take { prefix, count } => {
+                let take = Arc::clone(&self.queue).take(prefix, Arc::clone(&self.decode), count);
+                Ok(FetchedItems::new(run_removal(&self.queue.zk, take).await?))
+            }
+            ItemChoice::Names(names) => self.remove_named_items(names).await,
         }
     }
+}
 
-    let read_names: Vec<_> = nodes.iter().map(|(node, _)| node.name.clone()).collect();
-    let deletion = async move { queue.delete_items(&session, nodes).await };
-    let mut removed = Vec::new();
-    let mut is_item_gone = false;
-    match run_removal(&consumer.queue().zk, deletion).await {
-        Ok(nodes) if nodes.len() < read_names.len() => is_item_gone = true,
-        Ok(nodes) => removed = nodes,
-        Err(Error::Client(error)) => match find_rejected_item(&read_names, &error) {
-            Some(name) => errors.push((name.clone(), error)),
-            None => return Err(error.into()),
-        },
-        Err(error) => return Err(error),
+impl<T: Send + 'static> RemovalSource<T> {
+    /// Reads the znodes with these names, and deletes the readable ones together.
+    async fn remove_named_items(
+        &self,
+        names: Vec<String>,
+    ) -> Result<FetchedItems<RevocableItems<RemovedNode<T>>>> {
+        let queue = Arc::clone(&self.queue);
+        let session = queue.zk.until_answered().live_session().await?;
+        let reads = names
+            .iter()
+            .map(|name| queue.read_with_acl(&session, name, &self.decode));
+        let reads = join_all(reads).await;
+
+        let mut nodes = Vec::new();
+        let mut fetched = FetchedItems::new(Vec::new());
+        for (name, read) in names.into_iter().zip(reads) {
+            match read {
+                Ok(node) => nodes.extend(node),
+                Err(Error::Client(error)) => fetched.errors.push((name, error)),
+                Err(error) => return Err(error),
+            }
+        }
+
+        let read_names: Vec<_> = nodes.iter().map(|(node, _)| node.name.clone()).collect();
+        let deletion = async move { queue.delete_items(&session, nodes).await };
+        match run_removal(&self.queue.zk, deletion).await {
+            Ok(nodes) if nodes.len() < read_names.len() => fetched.is_item_gone = true,
+            Ok(nodes) => fetched.items = nodes,
+            Err(Error::Client(error)) => match find_rejected_item(&read_names, &error) {
+                Some(name) => fetched.errors.push((name.clone(), error)),
+                None => return Err(error.into()),
+            },
+            Err(error) => return Err(error),
+        }
+        Ok(fetched)
     }
-    consumer.on_named_attempt(&errors, is_item_gone).await?;
-    Ok(removed)
 }
 
 /// Returns the item that has made a deletion fail. Returns `None` if the application must see the
@@ -167,7 +168,7 @@ impl QueueState {
         let mut removed = Vec::new();
         for (name, node) in taken.unwrap_or_default() {
             let items = self.decode_items(&name, &node, &decode);
-            let items = items.expect("a queue that can have dead items does not take");
+            let items = items.expect("only a consumer of raw bytes lets the server choose");
             // The server removes only items that have the same readers as this handle's ACL.
             let acl = zk.acl().to_vec();
             removed.push(RemovedNode::new(&self, ItemNode { name, node, items }, acl));
@@ -252,7 +253,7 @@ impl QueueState {
 
 /// The items of a znode that this consumer has removed. Curator's `putMulti` writes several items
 /// into one znode. Dropping this value puts the remaining items back.
-struct RemovedNode<T> {
+pub(super) struct RemovedNode<T> {
     queue: Arc<QueueState>,
     name: String,
     czxid: Zxid,

@@ -2,23 +2,26 @@
 //!
 //! A producer creates a sequential znode, so the names give the order of the items. A consumer
 //! gets an item by a write that succeeds only once: it deletes the item, or it creates the item's
-//! claim. A claim is ephemeral, so the item of a failed consumer returns to the queue.
+//! claim. A claim is ephemeral, so the item of a failed consumer returns to the queue. After a
+//! failed attempt, the consumer keeps the claim for a pause, so no other consumer gets the item.
 //!
 //! ```text
 //!  <path>/queue-0000000017          an item; persistent
 //!  <path>-claims/queue-0000000017   the claim of the consumer that works on it; ephemeral
-//!  <path>-dead/queue-0000000017     an item that was delivered too often
-//!  /.zk-markers/idle|<path>/…       the line of the idle consumers; ephemeral
+//!  <path>-dead/queue-0000000017     a dead letter: an item that consumers have given up
 //!  /.zk-markers/full|<path>/…       the line of the producers of a full queue; ephemeral
 //! ```
 //!
 //! Curator and kazoo expect only items below `<path>`. The other directories are children `.zk-*`
 //! only if the ACLs or the chroot allow nothing else.
 
+mod acknowledgement;
+mod claim;
+mod claim_source;
 mod consumer;
 mod dead_items;
 mod delivery;
-mod idle_line;
+mod failed_items;
 mod into_item;
 mod item_node;
 mod items;
@@ -27,11 +30,15 @@ mod queues;
 mod removal_task;
 mod state;
 mod unclaimed_items;
+mod watched_children;
+mod worker;
 
+pub use dead_items::DeadLetter;
 pub use delivery::{Deliveries, Delivery, DeliveryBatches};
 pub use into_item::IntoItem;
 pub use items::{ItemBatches, Items};
 pub use queues::{DelayQueue, PriorityQueue, Queue};
+pub use worker::Job;
 
 pub use crate::layout::QueueFormat;
 
@@ -40,6 +47,7 @@ use std::time::Duration;
 use zk_client::Raw;
 
 use crate::error::Result;
+use crate::job::SHUTDOWN_GRACE_DEFAULT;
 use crate::support::arguments::{check_path, invalid_argument};
 use crate::support::options::options;
 
@@ -54,26 +62,33 @@ options! {
         /// Sets the path of the claims. This is the `lockPath` of Curator's `QueueBuilder`.
         /// Default: `<path>-claims`, or `<path>/taken` in the format of kazoo's `LockingQueue`.
         claims(impl Into<String>) in Some: Option<String> = None;
-        /// Sets the path of dead items. These are items that were delivered too often or cannot be
-        /// decoded. Default: `<path>-dead`, or `<path>/.zk-dead` if the ACLs forbid that.
+        /// Sets the path of the dead letters. Default: `<path>-dead`, or `<path>/.zk-dead` if the
+        /// ACLs forbid that.
         dead(impl Into<String>) in Some: Option<String> = None;
-        /// Sets how many times an item is delivered before it moves to the dead items. Counting
+        /// Sets how many times an item is delivered before it becomes a dead letter. Counting
         /// costs one more write for each delivery. Default: no limit.
         deliveries_max(u32): Option<u32> = None;
         /// Sets how long a consumer may work on an item, unless it [extends](Delivery::extend) this
-        /// time. After that, another consumer gets the item. Default: as long as its session lives.
+        /// time. After that, the attempt has failed. Default: as long as its session lives.
         work_max(Duration): Option<Duration> = None, as "humantime_serde";
-        /// Sets how long the consumers of this value and its clones skip an item that they did not
-        /// acknowledge. The pause doubles with each failure of the item, up to one minute. Other
-        /// items overtake the item, and other consumers can take it at once. Zero keeps the order
-        /// instead, so that an item that always fails blocks its consumer. Default: `100ms`.
+        /// Sets how long an item waits after a failure, before any consumer gets it again. The
+        /// pause doubles with each failure, up to one minute. With
+        /// [`deliveries_max`](Self::deliveries_max), the failures of all consumers count. Other
+        /// items overtake the item. Zero keeps the order instead, so that an item that always fails
+        /// blocks its consumer. Default: `100ms`.
         redelivery_pause(Duration): Duration = Duration::from_millis(100), as "humantime_serde";
+        /// Sets how long an item may have been due before a consumer that cannot decode it makes it
+        /// a dead letter. Until then, such a consumer leaves the item to the others, which may run
+        /// another version of the program. Default: one day.
+        undecodable_age_max(Duration): Duration = Duration::from_secs(86_400), as "humantime_serde";
+        /// Sets how long the running jobs of a [worker](Queue::work) may continue after its
+        /// shutdown has begun. Default: `10s`.
+        shutdown_grace(Duration): Duration = SHUTDOWN_GRACE_DEFAULT, as "humantime_serde";
         /// Sets the number of items at which producers wait. Only producers that are not clones
         /// of each other can exceed it, if they count at the same time. Default: no limit.
         items_max(u32): Option<u32> = None;
-        /// Sets how long a killed or paused client can delay the others in a line. Idle consumers
-        /// all wake when items have been due for half of this time. A producer of a full queue
-        /// leaves its line after this time, and watches the items itself. Default: `2s`.
+        /// Sets how long a killed or paused producer can delay the others that wait for room. A
+        /// producer leaves their line after this time, and watches the items itself. Default: `2s`.
         line_wait_max(Duration): Duration = Duration::from_secs(2), as "humantime_serde";
     }
 }

@@ -56,7 +56,7 @@ impl QueueState {
     }
 
     /// The part of an item's name before its sequence number.
-    fn name_prefix(&self, rank: Rank) -> Result<String> {
+    pub(super) fn name_prefix(&self, rank: Rank) -> Result<String> {
         let format = self.options.format;
         format.prefix(rank).ok_or_else(|| match rank {
             Rank::Priority(priority) => invalid_argument("priority", priority, PRIORITIES),

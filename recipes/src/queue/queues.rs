@@ -9,15 +9,19 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use tokio_util::sync::CancellationToken;
 use zk_client::{AsHandle, Codec, Raw};
 
-use super::consumer::Consumer;
+use super::claim_source::ClaimSource;
 use super::item_node::ItemDecoder;
+use super::items::RemovalSource;
 use super::state::QueueState;
 use super::{
-    Deliveries, DeliveryBatches, IntoItem, ItemBatches, Items, QueueOptions, delivery, items,
+    DeadLetter, Deliveries, DeliveryBatches, IntoItem, ItemBatches, Items, Job, QueueOptions,
+    delivery, items, worker,
 };
 use crate::error::Result;
+use crate::job::{JobError, Shutdown};
 use crate::layout::Rank;
 use crate::support::arguments::{DURATION_MAX, invalid_argument};
 use crate::support::clock::{to_unix_ms, wall_clock_now};
@@ -62,8 +66,8 @@ macro_rules! queue {
 
         impl<T> $name<T> {
             /// Like [`new`](Self::new), with options. With a [codec](QueueOptions::codec), the
-            /// items are values. Consumers move an item that they cannot decode to the
-            /// [dead items](QueueOptions::dead).
+            /// items are values. A consumer leaves an item that it cannot decode to the others,
+            /// [for a time](QueueOptions::undecodable_age_max).
             #[must_use]
             pub fn with_options<C: Codec<T> + Send + Sync + 'static>(
                 zk: &impl AsHandle,
@@ -93,6 +97,29 @@ macro_rules! queue {
                 Ok(self.len().await? == 0)
             }
 
+            /// Reads all dead letters, in the order of the queue.
+            ///
+            /// # Errors
+            /// As [`len`](Self::len).
+            pub async fn dead_letters(&self) -> Result<Vec<DeadLetter>> {
+                self.state.dead_letters().await
+            }
+
+            /// Puts a dead letter back as a new item, with its priority and with all its
+            /// deliveries. This happens exactly once, in one transaction, and ignores
+            /// [`items_max`](QueueOptions::items_max). Returns `false` if the dead letter is gone,
+            /// for example because another client has put it back.
+            ///
+            /// # Errors
+            /// [`Error::Client`](crate::Error::Client) if a server refuses a request. After an
+            /// unknown outcome, it is safe to repeat the call.
+            ///
+            /// # Cancel safety
+            /// If you drop the future, the item is in one of the two places.
+            pub async fn requeue(&self, letter: &DeadLetter) -> Result<bool> {
+                self.state.requeue(letter).await
+            }
+
             is_stale_method!(state.zk);
 
             fn encode(&self, rank: Rank, item: impl IntoItem<T>) -> Result<(Rank, Bytes)> {
@@ -102,33 +129,66 @@ macro_rules! queue {
         }
 
         impl<T: Send + 'static> $name<T> {
+            /// Runs `handler` for the items, with at most `jobs_max` at a time, until `shutdown` is
+            /// cancelled. The worker claims only items that it can begin.
+            ///
+            /// Each job is a task with the tracing span `job`. It is dropped at its current await
+            /// if its claim is lost. The worker acknowledges the item after `Ok`. After an error,
+            /// a panic or [`work_max`](QueueOptions::work_max), the attempt has
+            /// [failed](super::Delivery::fail). A job can run again after a crash, so it must be
+            /// safe to repeat.
+            ///
+            /// At the shutdown, running jobs have a [grace](QueueOptions::shutdown_grace) period.
+            /// The worker then drops them, and [releases](super::Delivery::release) their items.
+            /// Without a connection, it returns 3 s later.
+            ///
+            /// # Errors
+            /// An argument is invalid, or the client is closed. After any other error, the worker
+            /// logs a warning and continues.
+            ///
+            /// # Cancel safety
+            /// If you drop the future, the worker drops its jobs and releases their items.
+            pub async fn work<F>(
+                &self,
+                jobs_max: usize,
+                shutdown: CancellationToken,
+                handler: impl FnMut(Job<T>) -> F,
+            ) -> Result<()>
+            where
+                F: Future<Output = Result<(), JobError>> + Send + 'static,
+            {
+                let grace = self.state.options.shutdown_grace;
+                let shutdown = Shutdown { token: shutdown, grace };
+                worker::work(self.deliveries(), jobs_max, shutdown, handler).await
+            }
+
             /// Claims the items one after the other.
             pub fn deliveries(&self) -> Deliveries<T> {
-                let consumer = Consumer::new(&self.state, true);
-                delivery::stream_deliveries(consumer, self.decoder())
+                delivery::stream_deliveries(self.claim_source())
             }
 
             /// Removes the items one after the other.
             pub fn items(&self) -> Items<T> {
-                items::stream_items(self.removing_consumer(), self.decoder())
+                items::stream_items(self.removal_source())
             }
 
             /// Like [`deliveries`](Self::deliveries), but claims up to `count` items at once.
             pub fn delivery_batches(&self, count: usize) -> DeliveryBatches<T> {
-                let consumer = Consumer::new(&self.state, true);
-                delivery::stream_batches(consumer, self.decoder(), count)
+                delivery::stream_batches(self.claim_source(), count)
             }
 
             /// Like [`items`](Self::items), but removes up to `count` znodes at once.
             pub fn item_batches(&self, count: usize) -> ItemBatches<T> {
-                items::stream_batches(self.removing_consumer(), self.decoder(), count)
+                items::stream_batches(self.removal_source(), count)
             }
 
-            /// Lets the server remove the items only if none can be dead. The consumer must read
-            /// an item that may be dead before it removes the item.
-            fn removing_consumer(&self) -> Consumer {
-                let has_limit = self.state.options.deliveries_max.is_some();
-                Consumer::new(&self.state, self.is_raw && !has_limit)
+            fn claim_source(&self) -> ClaimSource<T> {
+                ClaimSource { queue: Arc::clone(&self.state), decode: self.decoder() }
+            }
+
+            fn removal_source(&self) -> RemovalSource<T> {
+                let queue = Arc::clone(&self.state);
+                RemovalSource { queue, decode: self.decoder(), is_raw: self.is_raw }
             }
 
             fn decoder(&self) -> ItemDecoder<T> {
@@ -146,10 +206,10 @@ queue! {
     ///
     /// A queue can be consumed in two ways. All consumers of a queue must use the same way:
     ///
-    /// - [`deliveries`](Self::deliveries): a consumer claims an item, works on it, and then removes
-    ///   it. If the consumer stops, another consumer gets the item. So two consumers can work on
-    ///   the same item. This is compatible with Curator's `DistributedQueue` with a `lockPath`, and
-    ///   with kazoo's `LockingQueue`.
+    /// - [`work`](Self::work) or [`deliveries`](Self::deliveries): a consumer claims an item, works
+    ///   on it, and then removes it. If the consumer stops, another consumer gets the item. So two
+    ///   consumers can work on the same item. This is compatible with Curator's `DistributedQueue`
+    ///   with a `lockPath`, and with kazoo's `LockingQueue`.
     /// - [`items`](Self::items): a consumer removes an item and then works on it. If the consumer
     ///   stops in between, the item is lost. This is compatible with Curator's `DistributedQueue`
     ///   without a `lockPath`, with its `SimpleDistributedQueue`, and with kazoo's `Queue`.
@@ -159,18 +219,13 @@ queue! {
     /// ```
     /// # use zk_recipes::*;
     /// # zk_testkit::run_example(async |zk, _| {
-    /// # async fn work(_: &[u8]) -> std::io::Result<()> { Ok(()) }
+    /// # async fn resize(_: &[u8]) -> std::io::Result<()> { Ok(()) }
     /// let queue = Queue::new(&zk, "/jobs");
     /// queue.put("resize 17").await?;
     ///
-    /// let mut jobs = queue.deliveries();
-    /// while let Some(job) = jobs.next().await.transpose()? {
-    ///     match job.run(work(job.item())).await? {
-    ///         Ok(()) => job.ack().await?,
-    ///         Err(_) => job.nack().await?,
-    ///     }
-    /// #   break;
-    /// }
+    /// let shutdown = zk_client::CancellationToken::new(); // cancel it on SIGTERM
+    /// # shutdown.cancel();
+    /// queue.work(8, shutdown, async |job| Ok(resize(job.item()).await?)).await?;
     /// # Ok(()) });
     /// ```
     Queue

@@ -1,6 +1,6 @@
 //! The directories of a queue, and the state that its producers and consumers share.
 
-use std::sync::{Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use tracing::debug;
@@ -9,7 +9,7 @@ use zk_client::{ErrorKind, Handle, Node, Outcome};
 use zk_proto::path::parent_of;
 
 use super::QueueOptions;
-use super::unclaimed_items::FailedItems;
+use super::failed_items::FailedItems;
 use crate::error::{Result, is_write_conflict};
 use crate::guard::held_nodes::HeldNodes;
 use crate::layout::{LockKind, QueueFormat, child_path};
@@ -26,11 +26,13 @@ pub(super) struct QueueState {
     pub(super) options: QueueOptions,
     /// The directory of the claims, as soon as it is known.
     claims_path: OnceLock<String>,
-    /// The parent of the lines, as soon as it is known.
-    lines_path: OnceLock<String>,
+    /// The parent of the producers' line, as soon as it is known.
+    line_parent: OnceLock<String>,
     /// Held from counting the items until adding more.
     pub(super) put_lock: tokio::sync::Mutex<()>,
     pub(super) failed_items: Mutex<FailedItems>,
+    /// Each claim of the local consumers holds a clone, also during a pause.
+    pub(super) local_claims: Arc<()>,
 }
 
 impl QueueState {
@@ -48,9 +50,10 @@ impl QueueState {
             path,
             options,
             claims_path,
-            lines_path: OnceLock::new(),
+            line_parent: OnceLock::new(),
             put_lock: tokio::sync::Mutex::default(),
             failed_items: Mutex::default(),
+            local_claims: Arc::default(),
         }
     }
 
@@ -142,9 +145,11 @@ impl QueueState {
     /// The line is a lock. Only its holder watches the items, so a change wakes one producer.
     /// The line only saves work: a client outside the line watches the items itself.
     pub(super) async fn wait_in_producer_line(&self, wait_max: Duration) -> Option<HeldNodes> {
-        let zk = self.line_handle();
+        let zk = self.zk.until_answered();
+        let zk = zk.for_recipe(&self.path, AclRule::Claims);
         let wait = async {
-            let path = self.locate_line(&zk, "full").await?;
+            let name = format!("full{}", self.path.replace('/', "|"));
+            let path = child_path(self.locate_line_parent(&zk).await?, &name);
             let line = LockQueue::new(&zk, path, LockOptions::default());
             line.acquire(LockKind::Lock).await
         };
@@ -157,21 +162,9 @@ impl QueueState {
         }
     }
 
-    pub(super) fn line_handle(&self) -> Handle {
-        self.zk
-            .until_answered()
-            .for_recipe(&self.path, AclRule::Claims)
-    }
-
-    /// Returns the directory of one of this queue's lines.
-    pub(super) async fn locate_line(&self, zk: &Handle, kind: &str) -> Result<String> {
-        let name = format!("{kind}{}", self.path.replace('/', "|"));
-        Ok(child_path(self.locate_lines(zk).await?, &name))
-    }
-
     /// Returns the marker directory that the ACLs allow.
-    async fn locate_lines(&self, zk: &Handle) -> Result<&str> {
-        if let Some(directory) = self.lines_path.get() {
+    async fn locate_line_parent(&self, zk: &Handle) -> Result<&str> {
+        if let Some(directory) = self.line_parent.get() {
             // The parent belongs to the application, so it must not become a container.
             zk.ensure(parent_of(directory)).await?;
             return Ok(directory);
@@ -181,7 +174,7 @@ impl QueueState {
             Some(marker) => parent_of(marker.path()),
             None => zk.marker_directory(),
         };
-        Ok(self.lines_path.get_or_init(|| directory.to_owned()))
+        Ok(self.line_parent.get_or_init(|| directory.to_owned()))
     }
 
     pub(super) fn items_path(&self) -> String {

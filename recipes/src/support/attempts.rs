@@ -157,6 +157,13 @@ pub(crate) async fn wait_for_event<F: Future>(watch: F) -> Option<F::Output> {
     tokio::time::timeout(acl_poll_interval(), watch).await.ok()
 }
 
+/// The pause after `earlier_failures` and one more. It grows from `first` to `max`, and stays at
+/// `first` if that is longer.
+pub(crate) fn doubled_pause(first: Duration, earlier_failures: u32, max: Duration) -> Duration {
+    let doubled = first.saturating_mul(2_u32.saturating_pow(earlier_failures));
+    doubled.min(max).max(first)
+}
+
 /// The growing pause of a background task that fails.
 #[derive(Debug)]
 pub(crate) struct TaskBackoff {

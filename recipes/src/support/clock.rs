@@ -4,7 +4,7 @@
     reason = "leases and delays end by a clock"
 )]
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
@@ -16,6 +16,11 @@ pub(crate) fn now() -> Instant {
 
 pub(crate) fn wall_clock_now() -> SystemTime {
     TIME_OF_DAY.get().unwrap_or_else(SystemTime::now)
+}
+
+/// Converts milliseconds since 1970, as in a Stat. An earlier time becomes 1970.
+pub(crate) fn from_unix_ms(ms: impl TryInto<u64>) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(ms.try_into().unwrap_or(0))
 }
 
 /// Milliseconds since 1970, or zero for an earlier time.

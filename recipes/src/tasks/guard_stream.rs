@@ -17,7 +17,7 @@ use zk_client::{ErrorKind, Handle};
 use super::declines::FailureCounter;
 use crate::error::{Error, LossReason, Result};
 use crate::guard::term::{RecallTermOnDrop, Term};
-use crate::support::attempts::TaskBackoff;
+use crate::support::attempts::{TaskBackoff, doubled_pause};
 use crate::support::clock::now;
 
 /// Declares a stream of guards.
@@ -176,7 +176,7 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
         let declines = counter
             .as_ref()
             .map_or(0, |counter| counter.earlier_declines);
-        let mut pause = PAUSE_MAX.min(PAUSE_MIN * 2_u32.saturating_pow(declines));
+        let mut pause = doubled_pause(PAUSE_MIN, declines, PAUSE_MAX);
         // While this is set, the stream is stale.
         let mut failure = None;
         loop {

@@ -52,10 +52,10 @@ impl Handle {
     /// Starts a task for which `close`, `detach` and the exit of the process wait, within their
     /// time limits. The client accepts requests meanwhile. The task runs beside the session, where
     /// no slow check of the application delays it.
-    pub fn spawn_final_task(
+    pub fn spawn_final_task<T: Send + 'static>(
         &self,
-        task: impl Future<Output = ()> + Send + 'static,
-    ) -> JoinHandle<()> {
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
         let tracker = &self.0.shared.final_tasks.tracker;
         tracker.spawn_on(task, self.session_runtime())
     }

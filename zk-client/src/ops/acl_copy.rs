@@ -103,7 +103,9 @@ fn split_digest(id: &Id) -> Option<(&str, Option<&str>)> {
     (id.scheme == "digest").then_some((user, (hash != HIDDEN_HASH).then_some(hash)))
 }
 
-pub(super) fn has_hidden_hash(entry: &Acl) -> bool {
+/// Whether the server has replaced the hash of a `digest` entry, for a client without ADMIN.
+#[must_use]
+pub fn has_hidden_hash(entry: &Acl) -> bool {
     matches!(split_digest(&entry.id), Some((_, None)))
 }
 

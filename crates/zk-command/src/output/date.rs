@@ -1,5 +1,7 @@
 //! Formats times like Java's `Date.toString`, in UTC.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use jiff::Timestamp;
 
 /// Formats milliseconds since the Unix epoch, such as `Thu Jan 01 00:00:00 UTC 1970`. Times after
@@ -9,6 +11,12 @@ pub(crate) fn format_date(unix_ms: i64) -> String {
         Ok(time) => time.strftime("%a %b %d %H:%M:%S UTC %Y").to_string(),
         Err(_) => format!("{unix_ms} ms"),
     }
+}
+
+/// Milliseconds since 1970, or zero for an earlier time.
+pub(crate) fn to_unix_ms(time: SystemTime) -> i64 {
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

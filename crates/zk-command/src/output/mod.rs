@@ -15,7 +15,7 @@ pub(crate) use answers::{
     MessageOutput, NodeOutput, StatOutput, TextOrJson,
 };
 pub(crate) use data::{DataEncoding, JsonData, decode_base64};
-pub(crate) use date::format_date;
+pub(crate) use date::{format_date, to_unix_ms};
 pub(crate) use id::HexId;
 pub(crate) use spinner::start_spinner;
 

@@ -1,0 +1,77 @@
+//! The error of a handler.
+
+use std::fmt;
+use std::time::Duration;
+
+use crate::error::BoxError;
+
+/// Why an attempt of a job has failed, and whether the job is tried again.
+///
+/// `?` converts any error or text into a `JobError`. The job is then tried again after the usual
+/// pause.
+///
+/// ```
+/// # use {std::time::Duration, zk_recipes::JobError};
+/// fn check_reply(status: &str) -> Result<(), JobError> {
+///     match status.parse()? {
+///         200_u16 => Ok(()),
+///         400 => Err(JobError::permanent("the address does not exist")),
+///         429 => Err(JobError::retry_after(Duration::from_secs(30), "too many requests")),
+///         status => Err(format!("the status is {status}").into()),
+///     }
+/// }
+/// # assert_eq!(check_reply("500").unwrap_err().to_string(), "the status is 500");
+/// ```
+// It does not implement `std::error::Error`, because the conversion would then overlap with itself.
+#[derive(Debug)]
+pub struct JobError {
+    cause: BoxError,
+    pub(crate) advice: RetryAdvice,
+}
+
+/// When a failed job should be tried again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RetryAdvice {
+    AfterUsualPause,
+    After(Duration),
+    Never,
+}
+
+impl JobError {
+    /// A failure after which the job waits for `delay` instead of the usual pause. It still counts
+    /// as an attempt.
+    pub fn retry_after(delay: Duration, cause: impl Into<BoxError>) -> Self {
+        Self {
+            cause: cause.into(),
+            advice: RetryAdvice::After(delay),
+        }
+    }
+
+    /// A failure that no later attempt can avoid. The job of a queue becomes a dead letter at once.
+    pub fn permanent(cause: impl Into<BoxError>) -> Self {
+        Self {
+            cause: cause.into(),
+            advice: RetryAdvice::Never,
+        }
+    }
+}
+
+impl<E: Into<BoxError>> From<E> for JobError {
+    fn from(cause: E) -> Self {
+        Self {
+            cause: cause.into(),
+            advice: RetryAdvice::AfterUsualPause,
+        }
+    }
+}
+
+/// Shows the cause and its sources.
+impl fmt::Display for JobError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.cause)?;
+        for source in std::iter::successors(self.cause.source(), |error| error.source()) {
+            write!(f, ": {source}")?;
+        }
+        Ok(())
+    }
+}

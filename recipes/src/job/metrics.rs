@@ -1,0 +1,23 @@
+//! Metrics of jobs. Without the feature `metrics`, these functions do nothing.
+#![cfg_attr(
+    not(feature = "metrics"),
+    expect(unused_variables, reason = "nothing records them")
+)]
+
+use std::time::Duration;
+
+/// Records how long a job had been due when an attempt began.
+pub(crate) fn record_wait(path: &str, wait: Duration) {
+    #[cfg(feature = "metrics")]
+    metrics::histogram!("zk_recipes_job_wait_seconds", "path" => path.to_owned()).record(wait);
+}
+
+/// Counts an attempt, and records how long its handler has run.
+pub(crate) fn record_attempt(path: &str, result: &'static str, duration: Duration) {
+    #[cfg(feature = "metrics")]
+    {
+        let labels = [("path", path.to_owned()), ("result", result.to_owned())];
+        metrics::counter!("zk_recipes_jobs_total", &labels).increment(1);
+        metrics::histogram!("zk_recipes_job_seconds", "path" => path.to_owned()).record(duration);
+    }
+}

@@ -1,0 +1,109 @@
+//! The names in a directory of a queue. One list begins them, and events keep them up to date.
+
+use std::collections::BTreeSet;
+
+use futures::FutureExt;
+use tokio::task::coop::consume_budget;
+use zk_client::{Handle, WatchEvent, WatchItem, WatchStream};
+use zk_proto::path::parent_of;
+
+use crate::error::{Error, Result};
+use crate::layout::{ItemKey, QueueFormat};
+
+/// Sorts in the order of the queue.
+pub(super) type ItemKeyAndName = (ItemKey, String);
+
+/// The names of the znodes below one path.
+pub(super) struct WatchedChildren {
+    zk: Handle,
+    path: String,
+    format: QueueFormat,
+    events: WatchStream,
+    pub(super) names: BTreeSet<ItemKeyAndName>,
+    /// Whether events may be missing, so that the names need a new list.
+    pub(super) is_outdated: bool,
+    /// Why the events have ended. The stream reports that only once.
+    end: Error,
+}
+
+impl WatchedChildren {
+    pub(super) async fn start_watching(
+        zk: &Handle,
+        path: &str,
+        format: QueueFormat,
+    ) -> Result<Self> {
+        Ok(Self {
+            events: zk.watch(path).recursive().await?,
+            zk: zk.clone(),
+            path: path.to_owned(),
+            format,
+            names: BTreeSet::new(),
+            is_outdated: true,
+            end: Error::Stopped,
+        })
+    }
+
+    /// Returns the names after all events that have already arrived.
+    pub(super) async fn refresh_names(&mut self) -> Result<&BTreeSet<ItemKeyAndName>> {
+        loop {
+            self.apply_events()?;
+            if !self.is_outdated {
+                return Ok(&self.names);
+            }
+            // Events that are older than the list do no harm. All events up to the state of the
+            // list follow, so the names end up correct.
+            let children = self.zk.children(&*self.path).optional().await?;
+            let listed = children.map_or_else(Vec::new, |children| children.names);
+            self.names.clear();
+            for name in listed {
+                if let Some(key) = self.format.parse(&name) {
+                    self.names.insert((key, name));
+                }
+                consume_budget().await;
+            }
+            self.is_outdated = false;
+        }
+    }
+
+    fn apply_events(&mut self) -> Result<()> {
+        while let Some(event) = self.events.next().now_or_never() {
+            self.on_event(event)?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn wait_for_event(&mut self) -> Result<()> {
+        let event = self.events.next().await;
+        self.on_event(event)
+    }
+
+    fn on_event(&mut self, event: Option<WatchItem>) -> Result<()> {
+        if let Some(Err(end)) = event {
+            self.end = end.into();
+        }
+        let Some(Ok(event)) = event else {
+            return Err(self.end.clone());
+        };
+        let child = event.path().and_then(|path| self.parse_child(path));
+        match (event, child) {
+            (WatchEvent::Gap { .. }, _) => self.is_outdated = true,
+            (WatchEvent::Created { .. }, Some(child)) => {
+                self.names.insert(child);
+            }
+            (WatchEvent::Deleted { .. }, Some(child)) => {
+                self.names.remove(&child);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Returns `None` unless the path is that of a direct child with the name of an item.
+    fn parse_child(&self, path: &str) -> Option<ItemKeyAndName> {
+        if parent_of(path) != self.path {
+            return None;
+        }
+        let (_, name) = path.rsplit_once('/')?;
+        Some((self.format.parse(name)?, name.to_owned()))
+    }
+}
