@@ -2,5 +2,6 @@
 //! console. These items can change in any release.
 
 pub use crate::layout::{
-    Access, Contender, ContenderQueue, Family, ItemKey, LockKind, Position, REVOKE_REQUEST, Rank,
+    Access, CRON_ELECTION, Contender, ContenderQueue, Family, ItemKey, LockKind, Position,
+    REVOKE_REQUEST, Rank,
 };

@@ -25,6 +25,7 @@
 //! | elections | [`LeaderLatch`], [`LeaderSelector`], [`LeaderView`] |
 //! | barriers | [`Barrier`], [`DoubleBarrier`] |
 //! | queues | [`Queue`], [`PriorityQueue`], [`DelayQueue`] |
+//! | scheduled jobs | [`CronJob`] |
 //! | values | [`AtomicValue`], [`AtomicLong`], [`SharedValue`], [`SharedCount`] |
 //! | ids | [`IdAllocator`], [`WorkerIds`] |
 //! | caches | [`NodeCache`], [`ChildrenCache`], [`TreeCache`] |
@@ -52,6 +53,8 @@
 //!
 //! If an argument of a constructor is invalid, the first operation returns an error.
 //!
+//! With the feature `cron`, a [`Schedule`] can be a cron expression in a time zone.
+//!
 //! With the feature `tower`, the load balancers of `tower` can use the instances of a service. See
 //! `Provider::discover`.
 //!
@@ -69,6 +72,7 @@
 //! | `zk_recipes_jobs_total` | counter | attempts of the jobs at `path`, by `result` |
 //! | `zk_recipes_job_wait_seconds` | histogram | time for which a job was due before an attempt |
 //! | `zk_recipes_job_seconds` | histogram | time for which a handler ran |
+//! | `zk_recipes_cron_last_success_seconds` | gauge | Unix time of the last successful run |
 //!
 //! The client handles sessions, lost replies and
 //! deletions. The recipes poll only for changes of ACLs, which fire no watch. Every wait ends when
@@ -79,6 +83,7 @@ pub mod __private;
 pub mod barrier;
 pub mod cache;
 pub mod config;
+pub mod cron;
 pub mod discovery;
 pub mod election;
 mod error;
@@ -104,6 +109,7 @@ pub mod value;
 pub use barrier::{Barrier, DoubleBarrier};
 pub use cache::{ChildrenCache, NodeCache, TreeCache};
 pub use config::{Config, ConfigStore};
+pub use cron::{CronJob, Schedule};
 pub use discovery::{Ddns, Provider, Registry, ServiceInstance};
 pub use election::{LeaderLatch, LeaderSelector, LeaderView};
 pub use error::{Error, LossReason, Lost, Result};

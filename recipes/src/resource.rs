@@ -25,6 +25,8 @@ pub enum Resource {
     Lease,
     /// The right to vote for a site of a [`TwoPhaseCommit`](crate::TwoPhaseCommit).
     Site,
+    /// An attempt of a [`CronJob`](crate::CronJob).
+    Run,
 }
 
 impl fmt::Display for Resource {
@@ -39,6 +41,7 @@ impl fmt::Display for Resource {
             Self::Task => "task",
             Self::Lease => "lease",
             Self::Site => "site",
+            Self::Run => "run",
         })
     }
 }

@@ -7,6 +7,7 @@ mod closing;
 mod common;
 mod config;
 mod config_restarts;
+mod cron;
 mod discovery;
 mod edges;
 mod ensemble;

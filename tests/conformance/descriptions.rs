@@ -7,9 +7,10 @@ use anyhow::{Context, Result, ensure};
 use futures::channel::mpsc;
 use futures::stream::LocalBoxStream;
 use futures::{StreamExt, TryStreamExt, future, stream};
-use zk_client::async_trait;
+use zk_client::{CancellationToken, async_trait};
 use zk_recipes::cache::Snapshot;
 use zk_recipes::config::ConfigOptions;
+use zk_recipes::cron::{CronOptions, CronRun};
 use zk_recipes::discovery::{ProviderOptions, Record, RecordType, RoundRobin};
 use zk_recipes::election::Role;
 use zk_recipes::group::{Agent, FleetEvent, FleetOptions};
@@ -126,6 +127,21 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
                 stream::once(async move { selector.run(lead).await }),
             )
         })
+    }),
+    ("CronJob", || {
+        Holder::from_stream(|actor| {
+            let job = cron_job(actor);
+            let (sender, guards) = mpsc::unbounded();
+            let handler = move |run: CronRun| {
+                let guard = guard_until_stream_ends(run.observe());
+                sender.unbounded_send(Ok(guard)).unwrap();
+                future::pending()
+            };
+            let run = async move { job.run(CancellationToken::new(), handler).await };
+            let errors = stream::once(run).try_filter_map(async |()| Ok(None));
+            stream::select(guards, errors)
+        })
+        .with_background_task()
     }),
     ("LeaderView", || {
         Follower::new(
@@ -481,6 +497,7 @@ pub(super) fn resource_of(recipe_type: &str) -> Option<Resource> {
         "WorkerIds" => Resource::WorkerId,
         "TaskPool" => Resource::Task,
         "TimeLease" => Resource::Lease,
+        "CronJob" => Resource::Leadership,
         "TwoPhaseCommit" => Resource::Site,
         _ => return None,
     })
@@ -495,6 +512,14 @@ fn long_time(actor: &Actor) -> Duration {
 
 fn require_guard(guard: Option<impl Into<ResourceGuard>>) -> Result<ResourceGuard> {
     Ok(guard.context("no guard")?.into())
+}
+
+/// The server's clock is real, so a time of this schedule is always due. The runs do not end.
+pub(super) fn cron_job(actor: &Actor) -> CronJob {
+    let schedule = Schedule::every(Duration::from_millis(1)).unwrap();
+    let options = CronOptions::default().retry_pause(actor.duration_or(SECOND));
+    let options = options.shutdown_grace(actor.duration_or(SECOND));
+    CronJob::with_options(&actor.zk, &actor.path, "id", schedule, options)
 }
 
 fn guard_until_stream_ends(term: Term) -> ResourceGuard {

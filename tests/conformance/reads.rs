@@ -4,7 +4,7 @@ use anyhow::Result;
 use zk_recipes::*;
 
 use super::descriptions::{
-    latch, multi_lock, mutex, pool, priority_queue, queue, registry, rw_lock, semaphore,
+    cron_job, latch, multi_lock, mutex, pool, priority_queue, queue, registry, rw_lock, semaphore,
 };
 use super::recipe::Actor;
 
@@ -34,6 +34,7 @@ pub(super) async fn call_reads(recipe_type: &str, actor: &Actor) -> Result<Optio
         "LeaderLatch" => reads!(latch(actor), participants()),
         "LeaderSelector" => reads!(LeaderSelector::new(zk, path, "id"), participants()),
         "LeaderView" => reads!(LeaderView::new(zk, path), get()),
+        "CronJob" => reads!(cron_job(actor), status()),
         "Barrier" => reads!(Barrier::new(zk, actor.child("barrier")), is_set()),
         "Queue" => reads!(queue(actor), len(), is_empty()),
         "PriorityQueue" => reads!(priority_queue(actor), len()),

@@ -141,6 +141,7 @@ fn role_perms(run: &TestRun, recipe: &str) -> Perms {
             "Queue" if properties.offers_jobs => Perms::DELETE,
             "AtomicValue" | "AtomicLong" | "SharedCount" | "IdAllocator" => Perms::WRITE,
             "Semaphore" | "Registry" | "Fleet" | "Partitioner" => Perms::CREATE,
+            "CronJob" => Perms::WRITE | Perms::CREATE,
             "ConfigStore" => Perms::WRITE | Perms::CREATE | Perms::DELETE,
             _ => Perms::CREATE | Perms::DELETE,
         }
@@ -202,6 +203,7 @@ fn login(user: &str) -> String {
 /// These paths have only subdirectories, or only the znodes of our own recipes.
 const RECIPES_WITH_UNLISTED_PATH: &[&str] = &[
     "ChildrenCache",
+    "CronJob",
     "Fleet",
     "MultiLock",
     "Partitioner",

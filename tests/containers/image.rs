@@ -397,3 +397,12 @@ async fn each_variable_of_the_official_image_sets_its_lines() {
     let effective = exec_script(&server, "zk-server check /conf/zoo.cfg").await;
     assert!(effective.contains("77777"), "{effective}");
 }
+
+#[tokio::test]
+async fn a_schedule_has_its_time_zone_without_a_database_in_the_image() {
+    let server = server_container_request().start().await.unwrap();
+    let script = "test ! -e /usr/share/zoneinfo && \
+                  timeout 5 zk cron --zone Asia/Kolkata /job '0 12 * * *' -- true; zk get /job";
+    let status = exec_script(&server, script).await;
+    assert!(status.contains("T06:30:00Z"), "{status}");
+}

@@ -159,3 +159,29 @@ fn gauges_show_the_leadership_and_a_stale_configuration() {
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     with_local_recorder(&seen, || runtime.block_on(script));
 }
+
+#[test]
+fn a_gauge_shows_when_a_scheduled_job_has_last_succeeded() {
+    let seen = MetricCounts::default();
+    let script = async {
+        let server = TestServer::start().await.unwrap();
+        let zk = server.client().await.unwrap();
+        let schedule = zk_recipes::Schedule::every(std::time::Duration::from_millis(10));
+        let job = zk_recipes::CronJob::new(&zk, "/job", "a", schedule.unwrap());
+        let shutdown = CancellationToken::new();
+        let run_once = job.run(shutdown.clone(), |_| {
+            shutdown.cancel();
+            std::future::ready(Ok(()))
+        });
+        run_once.await.unwrap();
+        job.status().await.unwrap().unwrap().last_success.unwrap()
+    };
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let success = with_local_recorder(&seen, || runtime.block_on(script));
+    let gauge = seen.gauge("zk_recipes_cron_last_success_seconds");
+    let expected = success.duration_since(std::time::UNIX_EPOCH).unwrap();
+    assert_eq!(
+        gauge.load(Ordering::Relaxed),
+        expected.as_secs_f64().to_bits()
+    );
+}

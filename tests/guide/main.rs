@@ -58,6 +58,7 @@ impl Effect {
         let (path, text) = match (page.strip_prefix("docs/applications/")?, function) {
             ("first-program.md", "main") => ("/reports/latest", "fencing token"),
             ("queues.md", "resize_images") => ("/jobs-claims", ""),
+            ("scheduled-jobs.md", "report_every_night") => ("/jobs/report", "next_time"),
             ("tasks.md", "import") => ("/import/locks/orders", ""),
             ("tasks.md", "replicate") => ("/copy/progress/orders", "41"),
             _ => return None,

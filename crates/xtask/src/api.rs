@@ -16,7 +16,8 @@ const RECORDS: [(&str, &str); 2] = [
 ];
 
 /// The features that add public items.
-const FEATURES: &str = "zk-client/blocking,zk-client/java-tls,zk-client/sasl,zk-recipes/tower";
+const FEATURES: &str =
+    "zk-client/blocking,zk-client/java-tls,zk-client/sasl,zk-recipes/cron,zk-recipes/tower";
 
 /// Prints the differences and fails if there are any. With `record`, replaces the records instead.
 pub(crate) fn check_api(record: bool) -> Result<()> {

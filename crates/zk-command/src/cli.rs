@@ -9,6 +9,7 @@ use crate::backup::BackupArgs;
 use crate::barrier::BarrierVerb;
 use crate::bench::BenchArgs;
 use crate::credentials::DigestArgs;
+use crate::cron::CronArgs;
 use crate::files::FilesVerb;
 use crate::help;
 use crate::member::MemberVerb;
@@ -68,6 +69,8 @@ pub(crate) enum CliCommand {
     Semaphore(SemaphoreArgs),
     /// Run a command after winning a leader election
     Elect(LockArgs),
+    /// Run a command on a schedule, once for all machines
+    Cron(CronArgs),
     /// Hold other clients back, or begin and end something together with them
     #[command(subcommand)]
     Barrier(BarrierVerb),
@@ -313,7 +316,7 @@ mod tests {
         let Some(CliCommand::Lock(args)) = cli.command else {
             panic!("no lock");
         };
-        assert_eq!(args.command, ["run", "-file", "x", "--json"]);
+        assert_eq!(args.child.command, ["run", "-file", "x", "--json"]);
         assert_eq!(args.wait, Some(Duration::from_secs(1)));
         assert!(!cli.options.json);
     }

@@ -13,7 +13,7 @@ const GROUPS: [(&str, &str); 3] = [
     ),
     (
         "Recipes",
-        "lock rwlock semaphore elect barrier queue counter config group discover task",
+        "lock rwlock semaphore elect cron barrier queue counter config group discover task",
     ),
     (
         "Operating",
@@ -38,6 +38,7 @@ Examples:
   zk watch --recursive /                  print all changes as they happen
   zk dump / > tree.jsonl; zk --server other load < tree.jsonl
   zk lock /locks/report -- ./report.sh    run a command on one machine at a time
+  zk cron /jobs/backup '30 2 * * *' -- ./backup.sh
   zk bench mix --sessions 30 --in-flight 16 --duration 10s
   zk                                      an interactive shell";
 

@@ -7,9 +7,11 @@ mod acl;
 mod backup;
 mod barrier;
 mod bench;
+mod child_command;
 mod cli;
 mod client_config;
 mod credentials;
+mod cron;
 mod doctor;
 mod ensemble;
 mod error;
@@ -27,6 +29,7 @@ mod runtime;
 mod security;
 mod session;
 mod shell;
+mod signals;
 mod top;
 mod verbs;
 mod with_lock;
@@ -133,6 +136,7 @@ fn run(cli: Cli) -> Result<u8> {
             let limit = args.limit;
             run_with_lock(&options, &args.lock, LockKind::Semaphore { limit })
         }
+        Some(CliCommand::Cron(args)) => block_on(cron::run(&options, &args)),
         Some(CliCommand::Elect(args)) => run_with_lock(&options, &args, LockKind::Elect),
         Some(CliCommand::Barrier(BarrierVerb::Simple(verb))) => {
             block_on(run_until_ctrl_c(barrier::run(&options, &verb)))

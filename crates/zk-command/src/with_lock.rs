@@ -5,91 +5,40 @@
 //! wait ──► held ──► command runs ──► it ends ─────────────────────────► release
 //!                        └─► lost ──► SIGTERM ──► grace ──► SIGKILL ──► its exit code
 //! ```
-//!
-//! The command runs in its own process group, so that zk can end all processes that it started.
-//! With `--foreground` it stays in zk's group, which lets it use the terminal.
-//!
-//! When zk receives a signal, it sends the signal to the whole group and releases the lock when all
-//! processes have ended, but after the grace period at the latest. A shell may end at once while
-//! the program that it started still works. If the command ends without a signal, zk releases the
-//! lock at once, even if processes remain in the background.
-//!
-//! ^Z stops both zk and the command. Afterwards the command continues only if the lock cannot have
-//! been lost in the meantime. If zk itself is killed, the command continues without the lock.
-//! `ZK_TOKEN` protects a system against writes of such a command.
 
 use std::convert::Infallible;
-use std::ffi::OsString;
-use std::io::{self, ErrorKind, IsTerminal};
-use std::os::unix::process::ExitStatusExt;
+use std::io::{self, IsTerminal};
 use std::pin::pin;
-use std::process::ExitStatus;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use humantime::FormattedDuration;
-use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, kill_process_group,
-    test_kill_process_group, waitid,
-};
-use tokio::process::{Child, Command};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 use zk_recipes::{
-    DoubleBarrier, LeaderLatch, LeaderView, LockOptions, LossReason, Mutex, RwLock, Semaphore, Term,
+    DoubleBarrier, LeaderLatch, LeaderView, LockOptions, Mutex, RwLock, Semaphore, Term,
 };
 
-use crate::credentials::SECRET_VARIABLES;
-use crate::error::{CliError, Result, print_notice};
+use crate::child_command::{COMMAND_HELP, ChildArgs, CommandRunner, exit_code_for_signal};
+use crate::error::{Result, print_notice};
 use crate::options::GlobalOptions;
 use crate::parse::parse_duration;
 use crate::session::{self, CliSession, WAIT_NOTICE_DELAY};
+use crate::signals::TerminationSignals;
 
 /// Options of `lock` and `elect`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
-The command runs with two environment variables. ZK_TOKEN is a number that grows with every
-holder: a system that the command writes to can refuse writes with an older number. ZK_NODE is
-the znode that represents the lock. The command does not inherit the passwords in ZK_AUTH,
-ZK_SASL_PASSWORD and ZK_TLS_PASSWORD.
-
-If zk loses the lock, it sends SIGTERM to the command and all processes that the command
-started, and SIGKILL after --grace. zk sends SIGTERM one sixth of the session timeout, or of
---disconnect-timeout, before another client could get the lock. The default of --grace ends the
-command within that time. zk prints a warning if --grace is longer.
-
-If zk itself is killed, the command continues without the lock. Another client gets the lock after
---disconnect-timeout, or after the session timeout.
-
-zk passes signals on to the same processes. If some of them are still running when the command has
-ended, zk waits up to --grace before it releases the lock.")]
+#[command(after_help = COMMAND_HELP)]
 pub(crate) struct LockArgs {
     /// How long to wait for the lock, such as 10s. Without it, zk waits forever, but at most
     /// --timeout for a server
     #[arg(long, value_parser = parse_duration, value_name = "D")]
     pub(crate) wait: Option<Duration>,
-    /// How long the command may take to end after SIGTERM. Then zk sends SIGKILL. The default is
-    /// 5s. If zk loses the lock, the default is at most one eighth of the session timeout or of
-    /// --disconnect-timeout
-    #[arg(long, value_parser = parse_duration, value_name = "D")]
-    pub(crate) grace: Option<Duration>,
-    /// How long the lock stays held if zk is killed, such as 2s. By default, this is the session
-    /// timeout. zk must also reach another server in this time if its connection is lost. Apache's
-    /// servers ignore this option
-    #[arg(long, value_parser = parse_duration, value_name = "D")]
-    pub(crate) disconnect_timeout: Option<Duration>,
-    /// Let the command read from the terminal. zk then ends only the command itself, not the
-    /// processes that it started
-    #[arg(long)]
-    pub(crate) foreground: bool,
     /// The path of the lock. All clients that compete for it use the same path
     pub(crate) path: String,
-    /// The command and its arguments
-    #[arg(last = true, required = true)]
-    pub(crate) command: Vec<OsString>,
+    #[command(flatten)]
+    pub(crate) child: ChildArgs,
 }
 
 /// Options of `rwlock`.
@@ -120,27 +69,12 @@ pub(crate) struct SemaphoreArgs {
     pub(crate) lock: LockArgs,
 }
 
-/// The exit codes are the same as those of `timeout(1)`.
+/// The exit code is the same as that of `timeout(1)`.
 pub(crate) const EXIT_TIMED_OUT: u8 = 124;
-const EXIT_CANNOT_RUN: u8 = 126;
-const EXIT_NOT_FOUND: u8 = 127;
-const EXIT_SIGNAL_BASE: u8 = 128;
 
 /// How long zk ignores signals while it closes the session. Other clients may be waiting for the
 /// lock.
 const UNINTERRUPTIBLE_CLOSE_TIME: Duration = Duration::from_secs(1);
-
-/// zk ends the command when less than this fraction of the session timeout, or of the disconnect
-/// timeout, remains in which no other client can get the lock. The client renews the session when
-/// twice as much remains.
-const SAFETY_MARGIN_DIVISOR: u32 = 6;
-
-/// The grace period without `--grace`, unless the lock may be lost earlier.
-const DEFAULT_GRACE_MAX: Duration = Duration::from_secs(5);
-
-/// The time between two checks whether a process group has ended. The system reports only the end
-/// of child processes.
-const PROCESS_GROUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The lock or similar object that zk holds.
 struct HeldLock {
@@ -169,12 +103,7 @@ pub(crate) async fn run(
     let mut signals = TerminationSignals::listen()?;
     let (sender, _events) = mpsc::channel(session::QUEUED_EVENTS_MAX);
     let mut deadline = pin!(sleep_until_wait_limit(args));
-    // A scheduled job must also run if the servers are just restarting.
-    let connect_options = GlobalOptions {
-        waitforconnection: true,
-        disconnect_timeout: args.disconnect_timeout,
-        ..options.clone()
-    };
+    let connect_options = args.child.connect_options(options);
     let session = tokio::select! {
         session = CliSession::open(&connect_options, sender) => session?,
         wait = &mut deadline => {
@@ -187,12 +116,7 @@ pub(crate) async fn run(
     };
     let code = tokio::select! {
         held = acquire(&session, args, lock_kind) => match held {
-            Ok(held) => {
-                let timeout = session.chroot_handle().session().timeout();
-                let timeout = args.disconnect_timeout.unwrap_or(timeout).min(timeout);
-                let safety_margin = timeout / SAFETY_MARGIN_DIVISOR;
-                run_and_release(held, safety_margin, options, args, &mut signals).await
-            }
+            Ok(held) => run_and_release(held, &session, options, args, &mut signals).await,
             Err(error) => Err(error.into()),
         },
         wait = &mut deadline => {
@@ -205,6 +129,11 @@ pub(crate) async fn run(
         never = session.report_outages() => match never {},
         never = report_holder(&session, options, args) => match never {},
     };
+    close_session(session, &mut signals).await;
+    code
+}
+
+pub(crate) async fn close_session(session: CliSession, signals: &mut TerminationSignals) {
     // If the servers do not answer, the session expires on its own.
     let interrupted = async {
         tokio::time::sleep(UNINTERRUPTIBLE_CLOSE_TIME).await;
@@ -214,7 +143,6 @@ pub(crate) async fn run(
         () = session.close() => {}
         _ = interrupted => {}
     }
-    code
 }
 
 /// Waits until the time in `--wait` is over, and returns this time.
@@ -242,11 +170,7 @@ async fn acquire(
             Ok(HeldLock { term, release })
         }};
     }
-    let who = format!(
-        "{} pid {}",
-        rustix::system::uname().nodename().to_string_lossy(),
-        std::process::id()
-    );
+    let who = process_name();
     let (zk, path) = (session.chroot_handle(), &args.path);
     let options = LockOptions::default().data(&who);
     match lock_kind {
@@ -277,6 +201,13 @@ async fn acquire(
     }
 }
 
+/// The name by which other clients know this process.
+pub(crate) fn process_name() -> String {
+    let system = rustix::system::uname();
+    let host = system.nodename().to_string_lossy();
+    format!("{host} pid {}", std::process::id())
+}
+
 /// Prints at a terminal which client holds the lock.
 async fn report_holder(
     session: &CliSession,
@@ -303,52 +234,15 @@ async fn report_holder(
 /// Runs the command until it ends, then releases the lock.
 async fn run_and_release(
     held: HeldLock,
-    safety_margin: Duration,
+    session: &CliSession,
     options: &GlobalOptions,
     args: &LockArgs,
     signals: &mut TerminationSignals,
 ) -> Result<u8> {
     let HeldLock { term, release } = held;
-    let term = &term;
-    let Some((program, arguments)) = args.command.split_first() else {
-        return Err(CliError::Usage("the command to run is missing".to_owned()));
-    };
-    if args.grace.is_some_and(|grace| grace > safety_margin) {
-        let risk = "the command may still run when another client gets the lock";
-        print_notice(
-            options.json,
-            format_args!("--grace is longer than {safety_margin:.1?}: {risk}"),
-        );
-    }
-    let mut command = Command::new(program);
-    command.args(arguments);
-    for variable in SECRET_VARIABLES {
-        command.env_remove(variable);
-    }
-    command.env("ZK_TOKEN", term.token().to_string());
-    command.env("ZK_NODE", term.path());
-    if !args.foreground {
-        command.process_group(0);
-    }
-    let jobs = JobControlSignals::listen()?;
-    let code = match command.spawn() {
-        Ok(child) => {
-            let running = ChildCommand::new(child, options, args);
-            let status = running.wait(term, safety_margin, signals, jobs).await?;
-            exit_code_for_status(status)
-        }
-        Err(error) => {
-            print_notice(
-                options.json,
-                format_args!("{}: {error}", program.to_string_lossy()),
-            );
-            match error.kind() {
-                ErrorKind::NotFound => EXIT_NOT_FOUND,
-                _ => EXIT_CANNOT_RUN,
-            }
-        }
-    };
-    if remaining_lease(term, safety_margin).is_some() {
+    let runner = CommandRunner::new(options, &args.child, &args.path, session);
+    let code = runner.run(&term, &[], signals).await?;
+    if runner.has_lease(&term) {
         tokio::select! {
             // The result is the exit code of the command. If the release fails, the end of the
             // session releases the lock.
@@ -359,262 +253,4 @@ async fn run_and_release(
         }
     }
     Ok(code)
-}
-
-/// The grace period after which SIGKILL still arrives before another client can get the lock.
-fn default_grace(safety_margin: Duration) -> Duration {
-    (safety_margin * 3 / 4).min(DEFAULT_GRACE_MAX)
-}
-
-/// How long this client certainly holds the lock, minus the safety margin.
-#[expect(clippy::disallowed_methods, reason = "a lease runs out by the clock")]
-fn remaining_lease(term: &Term, safety_margin: Duration) -> Option<Duration> {
-    let left = term.valid_until() - Instant::now();
-    left.checked_sub(safety_margin)
-        .filter(|left| !left.is_zero())
-}
-
-/// Returns when the lock is lost, or when it might not be renewed in time.
-async fn wait_for_lease_end(term: &Term, safety_margin: Duration) {
-    while let Some(left) = remaining_lease(term, safety_margin) {
-        // The loop condition decides in both cases.
-        let _lost = tokio::time::timeout(left, term.lost()).await;
-    }
-}
-
-/// The running command.
-struct ChildCommand<'a> {
-    child: Child,
-    pid: Option<Pid>,
-    options: &'a GlobalOptions,
-    args: &'a LockArgs,
-}
-
-impl<'a> ChildCommand<'a> {
-    fn new(child: Child, options: &'a GlobalOptions, args: &'a LockArgs) -> Self {
-        let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
-        let pid = pid.and_then(Pid::from_raw);
-        Self {
-            child,
-            pid,
-            options,
-            args,
-        }
-    }
-
-    /// Waits until the command ends. If the lock is lost, zk ends the command.
-    async fn wait(
-        mut self,
-        term: &Term,
-        safety_margin: Duration,
-        signals: &mut TerminationSignals,
-        mut jobs: JobControlSignals,
-    ) -> Result<ExitStatus> {
-        let mut is_signalled = false;
-        loop {
-            if self.is_blocked_on_terminal() {
-                let what = "the command tries to read from the terminal, which needs --foreground";
-                print_notice(
-                    self.options.json,
-                    format_args!("{what}; ending the command"),
-                );
-                return self.terminate(safety_margin).await;
-            }
-            tokio::select! {
-                biased;
-                status = self.wait_for_exit(is_signalled) => return Ok(status?),
-                () = wait_for_lease_end(term, safety_margin) => {
-                    let reason = LossReason::LeaseExpired;
-                    let reason = term.loss().map_or(reason, |lost| lost.reason);
-                    let what = format_args!(
-                        "lost {}: {reason}; ending the command", self.args.path
-                    );
-                    print_notice(self.options.json, what);
-                    return self.terminate(safety_margin).await;
-                }
-                signal = signals.next() => {
-                    self.send_signal(signal);
-                    self.send_signal(Signal::CONT);
-                    is_signalled = true;
-                }
-                _ = jobs.sigtstp.recv() => {
-                    self.suspend()?;
-                    if !term.valid_until().elapsed().is_zero() {
-                        let what = format_args!(
-                            "{} may be lost, because zk was stopped for too long; ending the \
-                             command",
-                            self.args.path
-                        );
-                        print_notice(self.options.json, what);
-                        return self.terminate(safety_margin).await;
-                    }
-                    self.send_signal(Signal::CONT);
-                }
-                _ = jobs.sigchld.recv() => {}
-            }
-        }
-    }
-
-    /// Stops the command and then zk, as ^Z does. The command must not run while zk cannot renew
-    /// the lock. Returns when zk continues.
-    fn suspend(&self) -> Result {
-        self.send_signal(Signal::STOP);
-        Ok(kill_process(getpid(), Signal::STOP).map_err(io::Error::from)?)
-    }
-
-    /// Whether the system has stopped the command because it tried to use the terminal from the
-    /// background.
-    fn is_blocked_on_terminal(&self) -> bool {
-        let Some(pid) = self.pid else {
-            return false;
-        };
-        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        // The call fails if the command has ended.
-        let status = waitid(WaitId::Pid(pid), options).ok().flatten();
-        let signal = status.and_then(|status| status.stopping_signal());
-        signal.is_some_and(|signal| {
-            [Signal::TTIN, Signal::TTOU]
-                .map(Signal::as_raw)
-                .contains(&signal)
-        })
-    }
-
-    /// Waits until the command ends. After a signal, it also waits for the other processes in the
-    /// command's group. Cancel-safe.
-    async fn wait_for_exit(&mut self, is_signalled: bool) -> io::Result<ExitStatus> {
-        let status = self.child.wait().await?;
-        if is_signalled {
-            let grace = self.args.grace.unwrap_or(DEFAULT_GRACE_MAX);
-            let gone = tokio::time::timeout(grace, self.wait_for_group_exit());
-            if gone.await.is_err() {
-                self.send_signal(Signal::KILL);
-            }
-        }
-        Ok(status)
-    }
-
-    /// Sends SIGTERM, and SIGKILL to the processes that remain after the grace period.
-    async fn terminate(&mut self, safety_margin: Duration) -> Result<ExitStatus> {
-        self.send_signal(Signal::TERM);
-        // A stopped process receives SIGTERM only when it continues.
-        self.send_signal(Signal::CONT);
-        let grace = self.args.grace.unwrap_or(default_grace(safety_margin));
-        let all = async {
-            self.child.wait().await?;
-            self.wait_for_group_exit().await;
-            io::Result::Ok(())
-        };
-        if tokio::time::timeout(grace, all).await.is_err() {
-            self.send_signal(Signal::KILL);
-        }
-        Ok(self.child.wait().await?)
-    }
-
-    /// Waits until the command's group has ended. Returns at once if the command is in zk's own
-    /// group.
-    async fn wait_for_group_exit(&self) {
-        while let Some(group) = self.pid.filter(|_| !self.args.foreground) {
-            // If zk is the first process of a container, it becomes the parent of orphaned
-            // processes and must collect them.
-            let ended = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
-            while let Ok(Some(_)) = waitid(WaitId::Pgid(Some(group)), ended) {}
-            if test_kill_process_group(group) == Err(rustix::io::Errno::SRCH) {
-                return;
-            }
-            tokio::time::sleep(PROCESS_GROUP_POLL_INTERVAL).await;
-        }
-    }
-
-    /// Sends a signal to the command's group, or only to the command if it is in zk's group. If the
-    /// process has already ended, this is not an error.
-    fn send_signal(&self, signal: Signal) {
-        let Some(pid) = self.pid else {
-            return;
-        };
-        let sent = if !self.args.foreground {
-            kill_process_group(pid, signal)
-        } else if self.child.id().is_some() {
-            kill_process(pid, signal)
-        } else {
-            Ok(())
-        };
-        match sent {
-            Ok(()) | Err(rustix::io::Errno::SRCH) => {}
-            Err(error) => {
-                print_notice(
-                    self.options.json,
-                    format_args!("cannot send a signal to the command: {error}"),
-                );
-            }
-        }
-    }
-}
-
-fn exit_code_for_status(status: ExitStatus) -> u8 {
-    match (status.code(), status.signal()) {
-        (Some(code), _) => u8::try_from(code).unwrap_or(u8::MAX),
-        (None, Some(signal)) => exit_code_for_signal(signal),
-        (None, None) => u8::MAX,
-    }
-}
-
-fn exit_code_for_signal(signal: i32) -> u8 {
-    u8::try_from(signal).map_or(u8::MAX, |signal| EXIT_SIGNAL_BASE.saturating_add(signal))
-}
-
-/// The signals of the terminal's job control. zk handles them after it has started the command.
-/// Before that, ^Z stops zk like any other program.
-struct JobControlSignals {
-    /// ^Z was pressed.
-    sigtstp: tokio::signal::unix::Signal,
-    /// The command has ended, or was stopped.
-    sigchld: tokio::signal::unix::Signal,
-}
-
-impl JobControlSignals {
-    fn listen() -> Result<Self> {
-        Ok(Self {
-            sigtstp: signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?,
-            sigchld: signal(SignalKind::child())?,
-        })
-    }
-}
-
-/// Signals that end zk. After `listen`, the caller decides when zk ends.
-pub(crate) struct TerminationSignals {
-    interrupt: tokio::signal::unix::Signal,
-    terminate: tokio::signal::unix::Signal,
-    hang_up: tokio::signal::unix::Signal,
-}
-
-impl TerminationSignals {
-    pub(crate) fn listen() -> Result<Self> {
-        Ok(Self {
-            interrupt: signal(SignalKind::interrupt())?,
-            terminate: signal(SignalKind::terminate())?,
-            hang_up: signal(SignalKind::hangup())?,
-        })
-    }
-
-    /// The next signal. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Signal {
-        tokio::select! {
-            _ = self.interrupt.recv() => Signal::INT,
-            _ = self.terminate.recv() => Signal::TERM,
-            _ = self.hang_up.recv() => Signal::HUP,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_default_grace_period_ends_before_another_client_can_get_the_lock() {
-        for (timeout_ms, grace_ms) in [(2_400, 300), (30_000, 3_750), (600_000, 5_000)] {
-            let safety_margin = Duration::from_millis(timeout_ms) / SAFETY_MARGIN_DIVISOR;
-            assert_eq!(default_grace(safety_margin).as_millis(), grace_ms);
-        }
-    }
 }

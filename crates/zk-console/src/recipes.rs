@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use zk_client::{ErrorKind, Node, Result};
 use zk_proto::EphemeralOwner;
 use zk_proto::path::{join, split};
-use zk_recipes::__private::{Access, ContenderQueue, Family};
+use zk_recipes::__private::{Access, CRON_ELECTION, ContenderQueue, Family};
+use zk_recipes::cron::CronStatus;
 use zk_recipes::queue::QueueFormat;
 
 use crate::browser_sessions::UserHandle;
@@ -31,6 +32,8 @@ const ENTRIES_SHOWN_MAX: usize = 50;
 const READS_IN_FLIGHT_MAX: usize = 4;
 /// The number of data bytes that are shown for each znode.
 const PREVIEW_BYTES: usize = 120;
+/// A longer status of a scheduled job is not shown. The recipe writes at most a few kilobytes.
+const CRON_STATUS_BYTES_MAX: usize = 16 * 1024;
 
 pub(crate) const QUEUE_FORMATS: [QueueFormat; 3] = [
     QueueFormat::Curator,
@@ -76,6 +79,12 @@ enum RecipeState {
         dead_path: String,
         /// The directory of the items.
         items_path: String,
+    },
+    CronJob {
+        /// `None` if the data is no status, as before the first election.
+        status: Option<CronStatus>,
+        /// The number of instances that take part in the election.
+        instances: usize,
     },
     Group {
         size: usize,
@@ -189,6 +198,8 @@ async fn detect_recipe(
         let items = join(path, "entries");
         let children = child_names(zk, &items).await?;
         Some(read_queue(zk, path, &items, &children).await?)
+    } else if has(CRON_ELECTION) {
+        Some(read_cron_job(zk, path).await?)
     } else if has("history") {
         read_configuration(zk, path, has("staged")).await?
     } else if detect_queue_format(names).is_some()
@@ -226,6 +237,7 @@ async fn is_part_of_other_recipe(zk: &UserHandle, path: &str, names: &[String]) 
         "leases" => "locks",
         "entries" => "taken",
         "taken" => "entries",
+        CRON_ELECTION => return Ok(true),
         "history" => return Ok(names.iter().any(|name| name.starts_with(REVISION_PREFIX))),
         _ => {
             return Ok(QUEUE_SIBLING_SUFFIXES
@@ -402,6 +414,18 @@ async fn read_queue(
         dead_items: read_recipe_nodes(zk, &dead_path, dead.names.iter().map(String::as_str)).await,
         dead_path,
         items_path: items.to_owned(),
+    })
+}
+
+async fn read_cron_job(zk: &UserHandle, path: &str) -> Result<RecipeState> {
+    let node = match zk.get(path).await {
+        Err(error) if error.kind() == ErrorKind::NoNode => None,
+        node => Some(node?),
+    };
+    let node = node.filter(|node| node.data.len() <= CRON_STATUS_BYTES_MAX);
+    Ok(RecipeState::CronJob {
+        status: node.and_then(|node| serde_json::from_slice(&node.data).ok()),
+        instances: child_names(zk, &join(path, CRON_ELECTION)).await?.total,
     })
 }
 

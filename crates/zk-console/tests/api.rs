@@ -19,7 +19,7 @@ use tower::ServiceExt;
 use zk_client::{Acl, Client, Handle, Id, Perms, Stat};
 use zk_proto::quorum::EnsembleConfig;
 use zk_proto::{ErrorCode, OpCode, ServerId};
-use zk_recipes::{ConfigStore, Group, LeaderLatch, Mutex, Queue, Semaphore};
+use zk_recipes::{ConfigStore, CronJob, Group, LeaderLatch, Mutex, Queue, Schedule, Semaphore};
 use zk_server::config::FourLetterWords;
 use zk_testkit::{Direction, FaultProxy, TestServer};
 
@@ -427,6 +427,27 @@ async fn recipes_are_found_with_their_state() {
         .get(&format!("client?id={}", session.as_str().unwrap()))
         .await;
     assert!(held["ephemerals"]["count"].as_u64() >= Some(4), "{held}");
+}
+
+#[tokio::test]
+async fn a_scheduled_job_is_shown_with_its_last_run() {
+    let (zk, mut browser) = start_console().await;
+    let schedule = Schedule::every(std::time::Duration::from_millis(10)).unwrap();
+    let job = CronJob::new(&zk, "/report", "host-1", schedule);
+    let shutdown = zk_client::CancellationToken::new();
+    let run_once = job.run(shutdown.clone(), |_| {
+        shutdown.cancel();
+        std::future::ready(Ok(()))
+    });
+    run_once.await.unwrap();
+
+    let chunk = browser.get("recipes?path=/").await;
+    let [found] = &chunk["found"].as_array().unwrap()[..] else {
+        panic!("{chunk}");
+    };
+    assert_eq!(found["kind"], "cron_job");
+    assert_eq!(found["status"]["last_run"]["host"], "host-1");
+    assert_eq!(found["status"]["last_run"]["result"], "succeeded");
 }
 
 #[tokio::test]

@@ -475,6 +475,12 @@ impl NodeTerm {
         }
     }
 
+    /// Replaces the fence, for a znode that lasts for several terms.
+    pub(crate) fn with_fence(mut self, fence: TxnOp) -> Self {
+        self.fence = fence;
+        self
+    }
+
     pub(crate) fn with_span(mut self, span: Span) -> Self {
         self.span = Mutex::new(Some(span));
         self

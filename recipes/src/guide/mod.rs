@@ -42,6 +42,7 @@ page!(groups, "groups.md");
 page!(guards, "guards.md");
 page!(locks, "locks.md");
 page!(queues, "queues.md");
+page!(scheduled_jobs, "scheduled-jobs.md");
 page!(services, "services.md");
 page!(tasks, "tasks.md");
 page!(testing, "testing.md");

@@ -48,6 +48,7 @@ impl JobError {
     }
 
     /// A failure that no later attempt can avoid. The job of a queue becomes a dead letter at once.
+    /// The run of a [`CronJob`](crate::CronJob) counts as failed.
     pub fn permanent(cause: impl Into<BoxError>) -> Self {
         Self {
             cause: cause.into(),

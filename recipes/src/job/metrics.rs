@@ -4,7 +4,7 @@
     expect(unused_variables, reason = "nothing records them")
 )]
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// Records how long a job had been due when an attempt began.
 pub(crate) fn record_wait(path: &str, wait: Duration) {
@@ -20,4 +20,13 @@ pub(crate) fn record_attempt(path: &str, result: &'static str, duration: Duratio
         metrics::counter!("zk_recipes_jobs_total", &labels).increment(1);
         metrics::histogram!("zk_recipes_job_seconds", "path" => path.to_owned()).record(duration);
     }
+}
+
+/// Records when a scheduled job has last succeeded.
+pub(crate) fn record_last_success(path: &str, time: SystemTime) {
+    #[cfg(feature = "metrics")]
+    metrics::gauge!("zk_recipes_cron_last_success_seconds", "path" => path.to_owned()).set(
+        time.duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap_or_default(),
+    );
 }

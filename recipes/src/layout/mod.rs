@@ -18,6 +18,9 @@ pub use name::escape_name;
 /// Precedes the label of a client that waits for several permits of a semaphore.
 pub(crate) const MANY_PERMITS_PREFIX: &str = "many-";
 
+/// The child of a scheduled job's znode in which its instances elect a leader.
+pub const CRON_ELECTION: &str = "cron-election";
+
 /// Another client writes this data to the holder's znode to request a release. Curator's `Revoker`
 /// uses the same data.
 pub const REVOKE_REQUEST: &[u8] = b"__REVOKE__";

@@ -67,8 +67,8 @@ options! {
     }
 }
 
-/// A lease that belongs to a client for a fixed time, even if its process stops. It is useful for a
-/// periodic job that should stay on the same machine as long as that machine works.
+/// A lease that belongs to a client for a fixed time, even if its process stops. It does not
+/// record whether work was done. For a job on a schedule, use a [`CronJob`](crate::CronJob).
 ///
 /// The clocks of all clients must be synchronized. See [`TimeLeaseOptions::skew`]. If they may not
 /// be, or if another machine should continue the job as soon as its process fails, use a
@@ -79,10 +79,9 @@ options! {
 /// ```
 /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
 /// # zk_testkit::run_example(async |zk, _| {
-/// // Every hour, on each machine:
-/// let lease = TimeLease::new(&zk, "/leases/cleanup", "host-1");
-/// if let Some(lease) = lease.try_acquire(Duration::from_secs(70 * 60)).await? {
-///     lease.run(async { /* clean up */ }).await?;
+/// let lease = TimeLease::new(&zk, "/leases/device", "host-1");
+/// if let Some(lease) = lease.try_acquire(Duration::from_secs(3600)).await? {
+///     lease.run(async { /* use the device */ }).await?;
 /// }
 /// # Ok(()) });
 /// ```

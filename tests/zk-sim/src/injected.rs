@@ -157,6 +157,8 @@ pub enum InjectedBug {
     PositionForgotten,
     /// A vote against a change counts as a vote for it.
     VoteAgainstIgnored,
+    /// The transaction that completes a run does not record this.
+    CompletionNotRecorded,
 }
 
 impl InjectedBug {
@@ -217,6 +219,7 @@ impl InjectedBug {
             Self::PartitionerIgnoresMembers => (RecipeWorkload::Partitioner, "R13"),
             Self::PositionForgotten => (RecipeWorkload::TaskPool, "R13"),
             Self::VoteAgainstIgnored => (RecipeWorkload::TwoPhaseCommit, "R14"),
+            Self::CompletionNotRecorded => (RecipeWorkload::CronJob, "R15"),
             _ => return None,
         })
     }

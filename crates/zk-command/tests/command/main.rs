@@ -3,6 +3,7 @@
 
 mod backup;
 mod bench;
+mod cron;
 mod doctor;
 mod dump;
 mod file_tools;

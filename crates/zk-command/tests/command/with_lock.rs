@@ -75,7 +75,7 @@ async fn a_barrier_holds_commands_back_until_it_is_removed() {
     assert_eq!((one.text(), two.text()), ("ran\n", "ran\n"));
 }
 
-fn terminate(zk: &Child) {
+pub(super) fn terminate(zk: &Child) {
     let pid = i32::try_from(zk.id().unwrap()).unwrap();
     kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
 }
@@ -128,7 +128,7 @@ async fn expire_holder(server: &TestServer) {
 
 /// A script that waits for a child. The child prints `running` and waits too. When the test reads
 /// this line, both processes run, and the child has no signal handlers of its parent any more.
-const WAITING_SCRIPT: &str = "sh -c 'echo running; exec sleep 1000' & wait";
+pub(super) const WAITING_SCRIPT: &str = "sh -c 'echo running; exec sleep 1000' & wait";
 
 /// Starts `zk LINE -- sh -c SCRIPT`, and waits until the script prints `running`.
 async fn start_script(

@@ -1,4 +1,4 @@
-// The recipes in the tree: locks, elections, queues, groups and configurations.
+// The recipes in the tree: locks, elections, queues, scheduled jobs, groups and configurations.
 
 import { askToRelease, deadLetterButtons, numberOf, revisionButtons } from './actions.js';
 import { ago, date, get, linkTo, number, pause, plural, repeat } from './api.js';
@@ -27,6 +27,7 @@ const KINDS = {
   read_write_lock: ['Read-write locks', (recipe) => contest(recipe, 'holds it', 'waits', 'Nobody holds it')],
   semaphore: ['Semaphores', (recipe) => contest(recipe, 'has a permit', 'waits', 'Nobody has a permit')],
   queue: ['Queues', queue],
+  cron_job: ['Scheduled jobs', cronJob],
   group: ['Groups', group],
   configuration: ['Configurations', configuration],
 };
@@ -63,7 +64,7 @@ export async function show(main, _parts, signal) {
       isSlow = !hurry.signal.aborted;
       draw();
     }
-    if (recipes.size === 0) state = 'The znodes that you may read contain no locks, elections, queues, groups or configurations.';
+    if (recipes.size === 0) state = 'The znodes that you may read contain no locks, elections, queues, scheduled jobs, groups or configurations.';
   } catch (error) {
     [state, failure] = ['The search has stopped. Load the page again to repeat it.', error];
   }
@@ -139,6 +140,23 @@ function queue({ length, claimed, next, dead, dead_items: deadItems, dead_path: 
         table(deadItems.map((item) => [item, 'dead', deadLetterButtons(item, itemsPath)]), dead, 'Dead letters'),
       ],
     ],
+  };
+}
+
+function cronJob({ status, instances }) {
+  if (!status) return { level: '', text: 'No status' };
+  const { schedule, next_time: next, last_run: run, last_success: success } = status;
+  const time = (text) => (text ? date(Date.parse(text)) : '–');
+  const rows = [
+    ['Schedule', schedule], ['Next time', time(next)], ['Last success', time(success)],
+    ...(run ? [['Last run', time(run.scheduled_at)], ['Result', run.result], ['Host', run.host], ['Attempt', number(run.attempt)],
+      ['Duration', run.duration ?? '–'], ['Error', run.error ?? '–']] : []),
+  ];
+  return {
+    level: instances === 0 || ['failed', 'retrying'].includes(run?.result) ? 'warn' : 'good',
+    text: `${run ? `Last run ${ago(Date.parse(run.scheduled_at))}: ${run.result}` : 'No run yet'} · ${plural(instances, 'instance')}`,
+    tables: h('div', { class: 'scroll' }, h('table', { 'aria-label': 'Status' },
+      h('tbody', {}, rows.map(([name, value]) => h('tr', { 'data-key': name }, h('th', { scope: 'row' }, name), h('td', { class: 'text' }, value)))))),
   };
 }
 

@@ -46,6 +46,9 @@ fn distort_op(bug: Bug, op: &mut MultiOp) {
             Bug::IdsWithoutVersion if path == IDS_PATH => *version = -1,
             Bug::PutRepeated if path.contains(".zk-markers") => *version = -1,
             Bug::VoteAgainstIgnored if data.as_deref() == Some(b"no") => *data = Some("yes".into()),
+            Bug::CompletionNotRecorded if let Some(data) = data => {
+                replace_text(data, "\"succeeded\"", "\"running\"");
+            }
             _ => {}
         },
         MultiOp::Delete { path, version } if keeps_item(bug, path) => {

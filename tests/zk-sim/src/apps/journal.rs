@@ -11,6 +11,7 @@ use zk_recipes::cache::Snapshot;
 use super::workloads::barriers::BarrierReport;
 use super::workloads::basic::SHARED_LIST_PATH;
 use super::workloads::commit::ProposalReport;
+use super::workloads::cron::{CRON_PATH, RunReport};
 use super::workloads::members::{MemberKind, MemberReport};
 use super::workloads::queues::{ItemReport, QUEUES_ROOT};
 use super::workloads::shared_work::WorkReport;
@@ -53,6 +54,7 @@ pub(crate) enum AppReport {
     Work(&'static str, WorkReport),
     /// An event of the proposal of this change.
     Proposal(String, ProposalReport),
+    Run(RunReport),
     /// A recipe failed with an error that must not occur.
     Failed(String),
 }
@@ -71,6 +73,7 @@ impl AppReport {
             Self::IdAllocated { .. } => IDS_PATH,
             Self::Value(path, _) | Self::Work(path, _) => path,
             Self::Member(kind, _) => kind.path(),
+            Self::Run(_) => CRON_PATH,
             Self::Failed(_) => "/",
         }
     }

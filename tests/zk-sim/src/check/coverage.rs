@@ -137,6 +137,8 @@ pub enum CoveragePoint {
     RecipeItemRemoved,
     RecipeItemRedelivered,
     RecipeItemInOrder,
+    RecipeRunBegun,
+    RecipeRunRepeated,
     RecipeIdAllocated,
     RecipeValueFollowed,
     RecipeStagedValueUsed,

@@ -24,7 +24,7 @@ use crate::error::{CliError, Result, print_notice};
 use crate::options::GlobalOptions;
 use crate::output::Printer;
 use crate::session::CliSession;
-use crate::with_lock::TerminationSignals;
+use crate::signals::TerminationSignals;
 use plan::RestorePlan;
 
 /// The options of `--subtree`.

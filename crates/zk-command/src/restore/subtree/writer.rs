@@ -21,7 +21,7 @@ use super::plan::Action;
 use super::sequence::{has_number_in, split_number};
 use crate::error::{CliError, Result, print_notice};
 use crate::output::{Printer, TextOrJson};
-use crate::with_lock::TerminationSignals;
+use crate::signals::TerminationSignals;
 
 /// A transaction has at most about this size, unless it has only one operation. It is half of the
 /// usual `jute.maxbuffer`.

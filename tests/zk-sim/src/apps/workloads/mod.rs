@@ -5,6 +5,7 @@
 pub(crate) mod barriers;
 pub(crate) mod basic;
 pub(crate) mod commit;
+pub(crate) mod cron;
 pub(crate) mod locks;
 pub(crate) mod members;
 pub(crate) mod queues;
@@ -55,6 +56,7 @@ pub enum RecipeWorkload {
     Partitioner,
     TaskPool,
     TwoPhaseCommit,
+    CronJob,
 }
 
 impl RecipeWorkload {
@@ -95,6 +97,7 @@ impl RecipeWorkload {
             Self::Partitioner => task.spawn_background(shared_work::use_partitioner),
             Self::TaskPool => shared_work::start_task_pool(task),
             Self::TwoPhaseCommit => commit::start(task),
+            Self::CronJob => task.spawn(cron::use_cron_job),
         }
     }
 }

@@ -17,9 +17,11 @@
 //! | R12 | a list of members has only announced states, and in the end exactly the live members |
 //! | R13 | in the end, all work is divided evenly; a task continues at its last saved position |
 //! | R14 | all sites receive the same decision, and a commit needs the votes of all sites |
+//! | R15 | a scheduled time is completed at most once and not early; attempts are recorded |
 
 mod barriers;
 mod commit;
+mod cron;
 mod holders;
 mod members;
 mod queues;
@@ -108,7 +110,8 @@ impl InvariantChecker {
             work.check_final_state()
                 .map_err(|what| ("R13", format!("{path}: {what}")))?;
         }
-        named("R14", recipes.commits.check_final_state())
+        named("R14", recipes.commits.check_final_state())?;
+        named("R15", cron::check_final_state(model))
     }
 
     fn is_write_of_ended_session(&self, zxid: Zxid) -> bool {
@@ -198,6 +201,7 @@ impl RecipeChecker {
             AppReport::Proposal(change, report) => {
                 named("R14", self.commits.on_report(&change, report))
             }
+            AppReport::Run(report) => named("R15", cron::check_report(model, report)),
             AppReport::Failed(what) => Err(("R6", format!("app {app}: {what}"))),
         }
     }

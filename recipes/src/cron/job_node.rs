@@ -1,0 +1,124 @@
+//! The znode of a job. Each write also reads the ensemble's clock, from the `mtime` of its result.
+
+use std::time::{Duration, SystemTime};
+
+use tokio::time::Instant;
+use zk_client::ops::TxnOp;
+use zk_client::{CodecError, ErrorKind, Handle, Stat, TxnResult};
+
+use super::CronJob;
+use super::status::CronStatus;
+use crate::error::Result;
+use crate::guard::term::Term;
+use crate::layout::json::set_fields;
+use crate::support::attempts::{Attempt, RetryExt, repeat};
+use crate::support::clock::{from_unix_ms, now};
+
+/// The znode as this instance has written it.
+#[derive(Debug, Clone)]
+pub(super) struct JobNode {
+    pub(super) path: String,
+    pub(super) status: CronStatus,
+    pub(super) stat: Stat,
+    /// Each write also rewrites the leader's znode. So this version fences an attempt, and other
+    /// clients may edit the job's znode meanwhile.
+    pub(super) leader_version: i32,
+    /// The JSON of the status. It keeps the fields that newer versions have added.
+    data: Vec<u8>,
+    /// When the reply to the write has arrived.
+    written_at: Instant,
+}
+
+impl JobNode {
+    /// Changes the status, if `leader` still leads. After a lost reply, `change` is applied to its
+    /// own result, so it must be idempotent.
+    pub(super) async fn write(
+        job: &CronJob,
+        leader: &Term,
+        change: impl Fn(&mut CronStatus),
+    ) -> Result<Self> {
+        let (zk, path) = (&job.zk.until_answered(), &*job.path);
+        repeat(zk, || async {
+            let old = zk.get(path).optional().await?;
+            // The election is below the job's znode.
+            let old = old.ok_or_else(|| leader.rejected_write_loss())?;
+            let old_status = decode_status(path, &old.data)?.unwrap_or_default();
+            let mut status = old_status.clone();
+            change(&mut status);
+            let data = if status == old_status {
+                old.data.to_vec()
+            } else {
+                encode_status(&old.data, &status)?
+            };
+
+            let set = zk.set(path, &*data).version(old.stat.version);
+            let txn = zk.txn().op(set).set(leader.path(), &*job.host);
+            match txn.await.as_deref() {
+                Ok([TxnResult::Set(stat), TxnResult::Set(leader_stat)]) => {
+                    Ok(Attempt::Done(Self {
+                        path: path.to_owned(),
+                        status,
+                        stat: *stat,
+                        leader_version: leader_stat.version,
+                        data,
+                        written_at: now(),
+                    }))
+                }
+                Ok(_) => Err(CodecError::new("the reply to a write has no Stat").into()),
+                Err(error) => match error.kind() {
+                    ErrorKind::BadVersion => Ok(Attempt::Conflict),
+                    ErrorKind::NoNode => Err(leader.rejected_write_loss().into()),
+                    _ => Err(error.clone().into()),
+                },
+            }
+        })
+        .await
+    }
+
+    /// Prepares a write for a transaction. It fails if the znode has changed.
+    pub(super) fn prepare_write(&self, zk: &Handle, status: &CronStatus) -> Result<TxnOp> {
+        let data = encode_status(&self.data, status)?;
+        Ok(zk.set(&*self.path, data).version(self.stat.version).into())
+    }
+
+    /// The ensemble's time of the write.
+    pub(super) fn time(&self) -> SystemTime {
+        from_unix_ms(self.stat.mtime)
+    }
+
+    /// The time since the write, in whole milliseconds.
+    pub(super) fn age(&self) -> Duration {
+        let age = now() - self.written_at;
+        Duration::from_secs(age.as_secs()) + Duration::from_millis(age.subsec_millis().into())
+    }
+
+    /// Waits until another client, such as an operator, has changed the znode.
+    pub(super) async fn wait_for_change(&self, zk: &Handle) -> Result<()> {
+        let (stat, watch) = zk.exists(&*self.path).watched().await?;
+        if stat.is_some_and(|stat| stat.mzxid == self.stat.mzxid) {
+            watch.await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns `None` for a znode without data: the job is new, or was reset.
+pub(super) fn decode_status(path: &str, data: &[u8]) -> Result<Option<CronStatus>> {
+    if data.is_empty() {
+        return Ok(None);
+    }
+    serde_json::from_slice(data).map_err(|error| {
+        let message = format!(
+            "{path} does not contain the status of a cron job ({error}); choose another path, or \
+             reset the job with: zk set {path} ''"
+        );
+        CodecError::new(message).into()
+    })
+}
+
+fn encode_status(old_data: &[u8], status: &CronStatus) -> Result<Vec<u8>> {
+    match old_data {
+        [] => Ok(serde_json::to_vec(status)?),
+        _ => set_fields(old_data, status),
+    }
+}

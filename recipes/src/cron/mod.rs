@@ -1,0 +1,189 @@
+//! Jobs that run on a schedule, once in a fleet.
+//!
+//! ```text
+//!  <path>                 persistent; a CronStatus as JSON
+//!  <path>/cron-election   the election of the instance that runs the job
+//! ```
+//!
+//! The elected instance records each attempt before it begins, and its result afterwards. So the
+//! next leader continues where the last one has stopped. No instance reads its own time of day
+//! (ADR 38).
+
+#[cfg(feature = "cron")]
+mod expression;
+mod job_node;
+mod run;
+mod schedule;
+mod scheduler;
+mod status;
+
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+use zk_client::__private::AclRule;
+use zk_client::{AsHandle, Handle};
+
+pub use run::CronRun;
+pub use schedule::Schedule;
+pub use status::{CronStatus, LastRun, RunResult};
+
+use crate::error::Result;
+use crate::job::{JobError, SHUTDOWN_GRACE_DEFAULT, Shutdown};
+use crate::support::arguments::{check_duration, check_path, invalid_argument};
+use crate::support::attempts::RetryExt;
+use crate::support::options::options;
+use crate::support::stale_reads::{is_stale_method, sync_unless_read_only};
+
+options! {
+    /// Options of a [`CronJob`]. The options of the elected instance hold.
+    CronOptions {
+        /// Sets after how many attempts a run counts as failed. An attempt whose instance dies
+        /// counts too. Default: 3.
+        attempts_max(u32): u32 = 3;
+        /// Sets the pause after the first failed attempt. It doubles with each further one, up to
+        /// an hour. Default: `10s`.
+        retry_pause(Duration): Duration = Duration::from_secs(10), as "humantime_serde";
+        /// Sets the time after which an attempt is stopped and counts as failed. Default: no limit.
+        work_max(Duration): Option<Duration> = None, as "humantime_serde";
+        /// Sets how late the first attempt of a run may begin. An older scheduled time is skipped.
+        /// Default: no limit.
+        starting_deadline(Duration): Option<Duration> = None, as "humantime_serde";
+        /// Sets how long a run may continue after a shutdown has begun. Default: `10s`.
+        shutdown_grace(Duration): Duration = SHUTDOWN_GRACE_DEFAULT, as "humantime_serde";
+    }
+}
+
+impl CronOptions {
+    fn check(&self) -> Result<()> {
+        if self.attempts_max == 0 {
+            return Err(invalid_argument("attempts_max", 0, "more than zero"));
+        }
+        if let Some(work_max) = self.work_max {
+            check_duration("work_max", work_max)?;
+        }
+        if let Some(deadline) = self.starting_deadline {
+            check_duration("starting_deadline", deadline)?;
+        }
+        Ok(())
+    }
+}
+
+/// A job that runs at each time of a [`Schedule`], on one of the instances of a service.
+///
+/// - No scheduled time is completed twice, however the instances start and stop.
+/// - If an attempt fails or its instance dies, the run is repeated until a newer time is due.
+/// - Runs do not overlap. Of the times that were missed, the latest one is run.
+/// - The ensemble's clock decides. The clocks of the instances may be wrong.
+///
+/// It needs the permissions READ, WRITE and CREATE on its znode. Curator and kazoo have no such
+/// recipe. The terms are those of Kubernetes' CronJob.
+///
+/// ```
+/// # use {std::time::Duration, zk_client::CancellationToken, zk_recipes::*};
+/// # zk_testkit::run_example(async |zk, _| {
+/// let schedule = Schedule::every(Duration::from_millis(100))?;
+/// let job = CronJob::new(&zk, "/jobs/report", "host-1", schedule);
+/// let shutdown = CancellationToken::new();
+/// job.run(shutdown.clone(), |run| {
+/// #   shutdown.cancel();
+///     async move {
+///         println!("the report for {:?}", run.scheduled_at());
+///         Ok(())
+///     }
+/// })
+/// .await?;
+/// # Ok(()) });
+/// ```
+#[derive(Debug, Clone)]
+pub struct CronJob {
+    zk: Handle,
+    path: String,
+    host: String,
+    schedule: Schedule,
+    options: CronOptions,
+}
+
+impl CronJob {
+    /// Returns the job at `path`. `host` names this instance in the status, and need not be unique.
+    /// This sends no request.
+    #[must_use]
+    pub fn new(
+        zk: &impl AsHandle,
+        path: impl Into<String>,
+        host: impl Into<String>,
+        schedule: Schedule,
+    ) -> Self {
+        Self::with_options(zk, path, host, schedule, CronOptions::default())
+    }
+
+    /// Like [`new`](Self::new), with options.
+    #[must_use]
+    pub fn with_options(
+        zk: &impl AsHandle,
+        path: impl Into<String>,
+        host: impl Into<String>,
+        schedule: Schedule,
+        options: CronOptions,
+    ) -> Self {
+        let path = path.into();
+        Self {
+            zk: zk.as_handle().for_recipe(&path, AclRule::Directory),
+            path,
+            host: host.into(),
+            schedule,
+            options,
+        }
+    }
+
+    /// Takes part in the job's election, and calls `handler` for each attempt while this instance
+    /// is elected. An error or a panic of the handler fails the attempt. The handler's future is
+    /// dropped if the run loses its guard.
+    ///
+    /// After `shutdown` is cancelled, no attempt begins. A running one gets
+    /// [`shutdown_grace`](CronOptions::shutdown_grace). After that it is dropped, and another
+    /// instance repeats it at once. This call returns at most 3 s later, even without a connection.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for an invalid path or option.
+    /// [`Error::Client`](crate::Error::Client) if the client is closed. After any other error, this
+    /// logs a warning and tries again.
+    ///
+    /// # Cancel safety
+    /// Dropping the future has the effect of a crash: a running attempt counts, and is repeated.
+    pub async fn run<F>(
+        &self,
+        shutdown: CancellationToken,
+        handler: impl FnMut(CronRun) -> F,
+    ) -> Result<()>
+    where
+        F: Future<Output = Result<(), JobError>>,
+    {
+        check_path(&self.path)?;
+        self.options.check()?;
+        let shutdown = Shutdown {
+            token: shutdown,
+            grace: self.options.shutdown_grace,
+        };
+        scheduler::run(self, &shutdown, handler).await
+    }
+
+    /// Reads the schedule that holds, the next time and the last run. Returns `None` before the
+    /// first instance was elected.
+    ///
+    /// # Errors
+    /// [`Error::Codec`](crate::Error::Codec) if the znode contains something else.
+    /// [`Error::Client`](crate::Error::Client) if the read fails.
+    ///
+    /// # Cancel safety
+    /// Yes.
+    pub async fn status(&self) -> Result<Option<CronStatus>> {
+        let zk = self.zk.retrying();
+        sync_unless_read_only(&zk, &self.path).await?;
+        match zk.get(&*self.path).optional().await? {
+            Some(node) => job_node::decode_status(&self.path, &node.data),
+            None => Ok(None),
+        }
+    }
+
+    is_stale_method!(zk);
+}

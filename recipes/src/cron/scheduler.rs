@@ -1,0 +1,272 @@
+//! What an instance does for a scheduled job.
+//!
+//! ```text
+//!  campaign ─► read the clock ─► due? ─► record the attempt ─► handler ─► record the result
+//!     ▲           ▲    ▲          │                                            │     │
+//!     │           │    └── wait ──┘                                       done │     │ failed
+//!     │           └────────────────────────────────────────────────────────────┘     │
+//!     └──────────────────────────────────────────────────────────────────────────────┘
+//! ```
+//!
+//! An instance gives up its leadership after a failed attempt. So one broken instance does not use
+//! up the attempts of a run.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use humantime::format_rfc3339;
+use tokio::time::sleep;
+use tracing::{Instrument, Span, error, info_span, warn, warn_span};
+use zk_client::{Handle, Parents};
+
+use super::job_node::JobNode;
+use super::status::{CronStatus, DueAttempt};
+use super::{CronJob, CronRun, RunResult};
+use crate::election::LeaderLatch;
+use crate::error::{Error, LossReason, Result};
+use crate::fencing_token::FencingToken;
+use crate::guard::term::{EndTermOnDrop, LossPolicy, NodeTerm, Term};
+use crate::job::metrics::{record_attempt, record_last_success, record_wait};
+use crate::job::{AttemptEnd, JobError, Shutdown, finish_handler, run_attempt, start_handler};
+use crate::layout::{CRON_ELECTION, child_path};
+use crate::lock::options::LockOptions;
+use crate::resource::Resource;
+use crate::support::attempts::{RetryExt, TaskBackoff};
+use crate::support::clock::now;
+
+/// The clocks of two servers may differ by this much without a warning.
+const SERVER_SKEW_MAX: Duration = Duration::from_secs(5);
+
+/// Campaigns and leads until the shutdown, or until the client is closed.
+pub(super) async fn run<F>(
+    job: &CronJob,
+    shutdown: &Shutdown,
+    mut handler: impl FnMut(CronRun) -> F,
+) -> Result<()>
+where
+    F: Future<Output = Result<(), JobError>>,
+{
+    let terms = async {
+        let mut backoff = TaskBackoff::new(&job.zk, &job.path);
+        while !shutdown.token.is_cancelled() {
+            match campaign_and_lead(job, shutdown, &mut handler).await {
+                // The term has logged its loss.
+                Ok(()) | Err(Error::Lost(_)) => {}
+                Err(error) => {
+                    let paused = shutdown.token.run_until_cancelled(backoff.pause(error));
+                    paused.await.transpose()?;
+                }
+            }
+        }
+        Ok(())
+    };
+    // The warnings about skipped times get their path from this span, so it has their level.
+    let span = warn_span!(target: "zk_recipes", "cron_job", zk.path = job.path);
+    tokio::select! {
+        biased;
+        result = terms.instrument(span) => result,
+        () = shutdown.wait_for_deadline() => {
+            warn!(path = job.path, "stopping before the servers have recorded the run's result");
+            Ok(())
+        }
+    }
+}
+
+/// Runs attempts for one term of the election. It ends after the first attempt without success.
+async fn campaign_and_lead<F>(
+    job: &CronJob,
+    shutdown: &Shutdown,
+    handler: &mut impl FnMut(CronRun) -> F,
+) -> Result<()>
+where
+    F: Future<Output = Result<(), JobError>>,
+{
+    let options = LockOptions::default().parents(Parents::Persistent);
+    let directory = child_path(&job.path, CRON_ELECTION);
+    let latch = LeaderLatch::with_options(&job.zk, directory, &*job.host, options);
+    let Some(guard) = shutdown.token.run_until_cancelled(latch.campaign()).await else {
+        return Ok(());
+    };
+    let leader = Leader {
+        zk: job.zk.until_answered(),
+        job,
+        term: &*guard?,
+    };
+
+    let wait = || leader.term.try_run(leader.wait_for_due_attempt());
+    while let Some(next) = shutdown.token.run_until_cancelled(wait()).await {
+        let (due, status) = next?;
+        let node = leader.write(|stored| stored.clone_from(&status)).await?;
+        let attempt = leader.run_attempt(due, &node, shutdown, handler);
+        if attempt.instrument(attempt_span(due, &node)).await? != Some(RunResult::Succeeded) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// The instance that is elected for a job.
+struct Leader<'a> {
+    zk: Handle,
+    job: &'a CronJob,
+    term: &'a Term,
+}
+
+impl Leader<'_> {
+    async fn write(&self, change: impl Fn(&mut CronStatus)) -> Result<JobNode> {
+        let node = JobNode::write(self.job, self.term, change).await?;
+        if let Some(time) = node.status.last_success {
+            record_last_success(&self.job.path, time);
+        }
+        Ok(node)
+    }
+
+    /// Returns the next attempt when it is due, and the status that shows it as running.
+    async fn wait_for_due_attempt(&self) -> Result<(DueAttempt, CronStatus)> {
+        let job = self.job;
+        loop {
+            // This write only reads the clock.
+            let mut node = self.write(|_| {}).await?;
+            let mut status = node.status.clone();
+            if let Some(due) = status.advance(&job.schedule, &job.options, &job.host, node.time()) {
+                return Ok((due, status));
+            }
+            if status != node.status {
+                node = self.write(|stored| stored.clone_from(&status)).await?;
+            }
+            self.warn_if_ahead_of_clock(&node);
+
+            let left = status.next_event_time().map_or(Duration::MAX, |time| {
+                time.duration_since(node.time()).unwrap_or_default()
+            });
+            tokio::select! {
+                biased;
+                () = sleep(left) => {}
+                changed = node.wait_for_change(&self.zk) => changed?,
+            }
+        }
+    }
+
+    fn warn_if_ahead_of_clock(&self, node: &JobNode) {
+        let expected = self.job.schedule.next_after(node.time() + SERVER_SKEW_MAX);
+        if let Some(next_time) = node.status.next_time
+            && Some(next_time) > expected
+        {
+            warn!(
+                next_time = %format_rfc3339(next_time),
+                ensemble_time = %format_rfc3339(node.time()),
+                "the job is ahead of the servers' clock, which is or was wrong, so it leaves out \
+                 times; if the clock is right now, reset the job with: zk set {} ''",
+                self.job.path,
+            );
+        }
+    }
+
+    /// Runs the attempt that `node` has recorded, and returns the recorded result.
+    async fn run_attempt<F>(
+        &self,
+        due: DueAttempt,
+        node: &JobNode,
+        shutdown: &Shutdown,
+        handler: &mut impl FnMut(CronRun) -> F,
+    ) -> Result<Option<RunResult>>
+    where
+        F: Future<Output = Result<(), JobError>>,
+    {
+        let path = &self.job.path;
+        if due.attempt == 1 {
+            let wait = node.time().duration_since(due.scheduled_at);
+            record_wait(path, wait.unwrap_or_default());
+        }
+        let (term, end_of_term) = self.begin_term(node)?;
+        let run = CronRun {
+            zk: self.zk.clone(),
+            term: term.observe(),
+            due,
+            node: node.clone(),
+        };
+        let work = async { finish_handler(start_handler(|| handler(run))).await };
+        let end = run_attempt(&term, shutdown, work).await;
+        drop(end_of_term);
+
+        let duration = node.age();
+        let recorded = self.record_end(&end, node, duration).await;
+        record_attempt(path, metric_label(&end, &recorded), duration);
+        recorded
+    }
+
+    /// Begins the term of an attempt. Its fence holds until the leader's next write.
+    fn begin_term(&self, node: &JobNode) -> Result<(Term, EndTermOnDrop)> {
+        let session = self.term.session();
+        let session = session.ok_or_else(|| self.term.rejected_write_loss())?;
+        let fence = session.check(self.term.path()).version(node.leader_version);
+        let part = NodeTerm::new(
+            Resource::Run,
+            node.path.clone(),
+            node.stat.mzxid.into(),
+            LossPolicy::LeaseDeadline,
+            session,
+        );
+        let part = Arc::new(part.with_fence(fence.into()).with_span(Span::current()));
+        let term = Term::begin(Arc::clone(&part));
+        if let Some(work_max) = self.job.options.work_max {
+            term.set_time_limit(now() + work_max);
+        }
+        let end_of_term = EndTermOnDrop {
+            node_term: part,
+            reason: LossReason::Released,
+        };
+        Ok((self.term.and(&term), end_of_term))
+    }
+
+    /// Records the end of an attempt, unless a transaction has completed the run.
+    async fn record_end(
+        &self,
+        end: &AttemptEnd,
+        node: &JobNode,
+        duration: Duration,
+    ) -> Result<Option<RunResult>> {
+        let now = node.time() + duration;
+        let options = &self.job.options;
+        let written = match end {
+            AttemptEnd::Done => self.write(|status| status.succeed(now, duration)).await,
+            AttemptEnd::Failed(error) => {
+                self.write(|status| status.fail(now, Some(duration), error, options))
+                    .await
+            }
+            AttemptEnd::Interrupted => self.write(|status| status.interrupt(now, duration)).await,
+            AttemptEnd::Lost(lost) => Err(lost.clone().into()),
+        };
+
+        let result = written?.status.last_run.map(|run| run.result);
+        match (end, result) {
+            (AttemptEnd::Failed(error), Some(RunResult::Failed)) => {
+                error!(%error, "the run has failed, and is not repeated");
+            }
+            (AttemptEnd::Failed(error), _) => warn!(%error, "an attempt of the run has failed"),
+            _ => {}
+        }
+        Ok(result)
+    }
+}
+
+fn attempt_span(due: DueAttempt, node: &JobNode) -> Span {
+    info_span!(
+        target: "zk_recipes",
+        "job",
+        zk.token = %FencingToken::from(node.stat.mzxid),
+        scheduled_at = %format_rfc3339(due.scheduled_at),
+        attempt = due.attempt,
+    )
+}
+
+/// The label `result`, with the values that the jobs of a queue have.
+const fn metric_label(end: &AttemptEnd, recorded: &Result<Option<RunResult>>) -> &'static str {
+    match (end, recorded) {
+        (_, Ok(Some(RunResult::Succeeded))) => "done",
+        (AttemptEnd::Interrupted, Ok(_)) => "interrupted",
+        (_, Ok(Some(RunResult::Retrying))) => "failed",
+        (_, Ok(Some(RunResult::Failed))) => "dead",
+        _ => "lost",
+    }
+}

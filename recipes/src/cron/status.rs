@@ -1,0 +1,278 @@
+//! The state of a job, and the rules by which it changes. Each function gets the ensemble's time as
+//! an argument, and sends no request.
+
+use std::time::{Duration, SystemTime};
+
+use humantime::format_rfc3339;
+use serde::{Deserialize, Serialize};
+use tracing::{info, warn};
+
+use super::{CronOptions, Schedule};
+use crate::job::{JobError, RetryAdvice};
+use crate::support::arguments::DURATION_MAX;
+use crate::support::attempts::doubled_pause;
+
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
+
+/// Limits the size of the znode.
+const ERROR_CHARS_MAX: usize = 500;
+
+/// The state of a [`CronJob`](crate::CronJob). Its znode contains this as JSON. All times are those
+/// of the ensemble's clock.
+///
+/// ```
+/// # use zk_recipes::cron::{CronStatus, RunResult};
+/// fn has_failed(status: &CronStatus) -> bool {
+///     status.last_run.as_ref().is_some_and(|run| run.result == RunResult::Failed)
+/// }
+/// ```
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct CronStatus {
+    /// The schedule of the instance that was last elected, as [`Schedule`] displays it.
+    pub schedule: String,
+    /// The first scheduled time that has neither begun nor been skipped. It is in the past while no
+    /// instance is free to run it.
+    #[serde(default, with = "humantime_serde")]
+    pub next_time: Option<SystemTime>,
+    /// The run that has begun last.
+    pub last_run: Option<LastRun>,
+    /// When a run has last ended with success.
+    #[serde(default, with = "humantime_serde")]
+    pub last_success: Option<SystemTime>,
+}
+
+/// The latest attempt of the latest run, in a [`CronStatus`].
+///
+/// ```
+/// # use zk_recipes::cron::LastRun;
+/// fn describe(run: &LastRun) -> String {
+///     format!("attempt {} on {}: {:?}", run.attempt, run.host, run.result)
+/// }
+/// ```
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LastRun {
+    /// The scheduled time of the run.
+    #[serde(with = "humantime_serde")]
+    pub scheduled_at: SystemTime,
+    /// The instance that has made the attempt.
+    pub host: String,
+    /// The number of the attempt, from 1.
+    pub attempt: u32,
+    /// The state of the run.
+    pub result: RunResult,
+    /// For how long the handler has run, if the end of the attempt is known.
+    #[serde(default, with = "humantime_serde")]
+    pub duration: Option<Duration>,
+    /// Why the attempt has failed, in at most 500 characters.
+    pub error: Option<String>,
+    /// When the next attempt is due, if the result is [`RunResult::Retrying`].
+    #[serde(default, with = "humantime_serde")]
+    pub retry_at: Option<SystemTime>,
+    /// The attempts that a shutdown has stopped. They do not count as failures.
+    #[serde(default)]
+    interruptions: u32,
+}
+
+/// The state of a [`LastRun`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum RunResult {
+    /// The attempt has begun. If its instance has died, the next elected instance changes this.
+    Running,
+    /// The run is complete.
+    Succeeded,
+    /// The attempt has failed or was interrupted, and another one will follow.
+    Retrying,
+    /// The attempt has failed, and no other one follows.
+    Failed,
+}
+
+/// An attempt that should begin now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct DueAttempt {
+    pub(super) scheduled_at: SystemTime,
+    pub(super) attempt: u32,
+}
+
+impl CronStatus {
+    /// Brings the status up to `now`, for an elected instance that runs no attempt. If an attempt
+    /// is due, the status then shows it as running on `host`.
+    pub(super) fn advance(
+        &mut self,
+        schedule: &Schedule,
+        options: &CronOptions,
+        host: &str,
+        now: SystemTime,
+    ) -> Option<DueAttempt> {
+        self.fail_abandoned_attempt(options, now);
+        self.adopt_schedule(schedule, now);
+        let run = match self.take_due_time(schedule, options, now) {
+            Some(scheduled_at) => LastRun::begin(scheduled_at, host),
+            None => self.last_run.as_ref()?.begin_due_retry(host, now)?,
+        };
+        let due = DueAttempt {
+            scheduled_at: run.scheduled_at,
+            attempt: run.attempt,
+        };
+        self.last_run = Some(run);
+        Some(due)
+    }
+
+    /// The next time at which [`advance`](Self::advance) has something to do.
+    pub(super) fn next_event_time(&self) -> Option<SystemTime> {
+        let retry_at = self.last_run.as_ref().and_then(|run| run.retry_at);
+        [self.next_time, retry_at].into_iter().flatten().min()
+    }
+
+    /// Records the success of the running attempt. Like the next two functions, this has no effect
+    /// if the end of the attempt is recorded already.
+    pub(super) fn succeed(&mut self, now: SystemTime, duration: Duration) {
+        if let Some(run) = self.running_attempt() {
+            run.duration = Some(duration);
+            run.result = RunResult::Succeeded;
+            self.last_success = Some(now);
+        }
+    }
+
+    /// Records the failure of the running attempt.
+    pub(super) fn fail(
+        &mut self,
+        now: SystemTime,
+        duration: Option<Duration>,
+        error: &JobError,
+        options: &CronOptions,
+    ) {
+        if let Some(run) = self.running_attempt() {
+            run.duration = duration;
+            run.error = Some(error.to_string().chars().take(ERROR_CHARS_MAX).collect());
+            let pause = run.pause_after_failure(error.advice, options);
+            run.set_retry(pause.map(|pause| now + pause.min(DURATION_MAX)));
+        }
+    }
+
+    /// Records that a shutdown has stopped the running attempt.
+    pub(super) fn interrupt(&mut self, now: SystemTime, duration: Duration) {
+        if let Some(run) = self.running_attempt() {
+            run.duration = Some(duration);
+            run.error = Some("a shutdown has interrupted the attempt".to_owned());
+            run.interruptions = run.interruptions.saturating_add(1);
+            run.set_retry(Some(now));
+        }
+    }
+
+    fn running_attempt(&mut self) -> Option<&mut LastRun> {
+        let run = self.last_run.as_mut()?;
+        (run.result == RunResult::Running).then_some(run)
+    }
+
+    /// Ends the attempt of an earlier leader. The election has taken time, so no pause follows.
+    fn fail_abandoned_attempt(&mut self, options: &CronOptions, now: SystemTime) {
+        let Some(LastRun { host, attempt, .. }) = self.running_attempt() else {
+            return;
+        };
+        let cause = "the instance has died or has lost its guard";
+        warn!(host, attempt, "an attempt has no result: {cause}");
+        let error = JobError::retry_after(Duration::ZERO, cause);
+        self.fail(now, None, &error, options);
+    }
+
+    /// Starts a new schedule with its next time, which is also later than the last run.
+    fn adopt_schedule(&mut self, schedule: &Schedule, now: SystemTime) {
+        let text = schedule.to_string();
+        if self.schedule == text {
+            return;
+        }
+        info!(schedule = text, "the job has a new schedule");
+        if let Some(time) = self.next_time.filter(|time| *time <= now) {
+            let from = format_rfc3339(time);
+            warn!(%from, "skipping the due times of the old schedule");
+        }
+        let last_time = self.last_run.as_ref().map_or(now, |run| run.scheduled_at);
+        self.next_time = schedule.next_after(last_time.max(now));
+        self.schedule = text;
+    }
+
+    /// Moves `next_time` beyond `now`. Returns the last time that was due, unless it is too old.
+    fn take_due_time(
+        &mut self,
+        schedule: &Schedule,
+        options: &CronOptions,
+        now: SystemTime,
+    ) -> Option<SystemTime> {
+        let first = self.next_time.filter(|time| *time <= now)?;
+        let last = schedule.last_due(first, now);
+        self.next_time = schedule.next_after(last);
+        if first < last {
+            let (from, before) = (format_rfc3339(first), format_rfc3339(last));
+            warn!(%from, %before, "skipping the times that the job has missed");
+        }
+        if let Some(run) = &mut self.last_run
+            && run.result == RunResult::Retrying
+        {
+            let scheduled_at = format_rfc3339(run.scheduled_at);
+            warn!(%scheduled_at, "a run is not repeated, because a newer time is due");
+            run.set_retry(None);
+        }
+
+        let deadline = options.starting_deadline;
+        if deadline.is_some_and(|deadline| last + deadline < now) {
+            let scheduled_at = format_rfc3339(last);
+            warn!(%scheduled_at, "skipping a time that is older than starting_deadline");
+            return None;
+        }
+        Some(last)
+    }
+}
+
+impl LastRun {
+    fn begin(scheduled_at: SystemTime, host: &str) -> Self {
+        Self {
+            scheduled_at,
+            host: host.to_owned(),
+            attempt: 1,
+            result: RunResult::Running,
+            duration: None,
+            error: None,
+            retry_at: None,
+            interruptions: 0,
+        }
+    }
+
+    fn begin_due_retry(&self, host: &str, now: SystemTime) -> Option<Self> {
+        (self.retry_at? <= now).then(|| Self {
+            attempt: self.attempt.saturating_add(1),
+            interruptions: self.interruptions,
+            ..Self::begin(self.scheduled_at, host)
+        })
+    }
+
+    /// Returns `None` if the attempt that has failed was the last one.
+    fn pause_after_failure(&self, advice: RetryAdvice, options: &CronOptions) -> Option<Duration> {
+        let failures = self.attempt.saturating_sub(self.interruptions);
+        match advice {
+            _ if failures >= options.attempts_max => None,
+            RetryAdvice::Never => None,
+            RetryAdvice::After(delay) => Some(delay),
+            RetryAdvice::AfterUsualPause => Some(doubled_pause(
+                options.retry_pause,
+                failures.saturating_sub(1),
+                RETRY_PAUSE_MAX,
+            )),
+        }
+    }
+
+    /// Ends an attempt that has not succeeded. Without a retry, the run has failed.
+    const fn set_retry(&mut self, retry_at: Option<SystemTime>) {
+        self.retry_at = retry_at;
+        self.result = match retry_at {
+            Some(_) => RunResult::Retrying,
+            None => RunResult::Failed,
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,185 @@
+//! The rules of a job in virtual time. Instances take turns, and share only the JSON of the status.
+
+use std::time::UNIX_EPOCH;
+
+use proptest::prelude::*;
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3600);
+const YEAR: Duration = Duration::from_secs(365 * 86_400);
+
+struct Fleet {
+    status: CronStatus,
+    schedule: Schedule,
+    options: CronOptions,
+    now: SystemTime,
+}
+
+impl Fleet {
+    /// Starts a job half a second after `start`.
+    fn start(schedule: Schedule, options: CronOptions, start: SystemTime) -> Self {
+        let mut fleet = Self {
+            status: CronStatus::default(),
+            schedule,
+            options,
+            now: start + SECOND / 2,
+        };
+        assert_eq!(fleet.elect_next_instance(), None);
+        fleet
+    }
+
+    fn hourly(options: CronOptions) -> Self {
+        Self::start(Schedule::every(HOUR).unwrap(), options, UNIX_EPOCH)
+    }
+
+    /// Returns the scheduled time and the number of the attempt that the instance begins.
+    fn elect_next_instance(&mut self) -> Option<(SystemTime, u32)> {
+        let json = serde_json::to_string(&self.status).unwrap();
+        self.status = serde_json::from_str(&json).unwrap();
+        let due = self
+            .status
+            .advance(&self.schedule, &self.options, "host", self.now)?;
+        Some((due.scheduled_at, due.attempt))
+    }
+
+    fn wait_for_attempt(&mut self) -> (SystemTime, u32) {
+        self.now = self.status.next_event_time().unwrap().max(self.now);
+        self.elect_next_instance().unwrap()
+    }
+
+    fn succeed(&mut self) {
+        self.status.succeed(self.now, Duration::ZERO);
+    }
+
+    fn fail(&mut self, error: impl Into<JobError>) {
+        self.status
+            .fail(self.now, None, &error.into(), &self.options);
+    }
+
+    fn result(&self) -> RunResult {
+        self.status.last_run.as_ref().unwrap().result
+    }
+}
+
+#[test]
+fn the_pauses_grow_until_the_third_attempt_has_failed() {
+    let mut fleet = Fleet::hourly(CronOptions::default());
+    for (attempt, seconds) in [(1, 0), (2, 10), (3, 30)] {
+        assert_eq!(fleet.wait_for_attempt(), (UNIX_EPOCH + HOUR, attempt));
+        assert_eq!(fleet.now, UNIX_EPOCH + HOUR + seconds * SECOND);
+        fleet.fail("é".repeat(10_000));
+        assert_eq!(fleet.elect_next_instance(), None);
+    }
+    assert_eq!(fleet.result(), RunResult::Failed);
+    assert!(serde_json::to_vec(&fleet.status).unwrap().len() < 2000);
+    assert_eq!(fleet.wait_for_attempt(), (UNIX_EPOCH + 2 * HOUR, 1));
+}
+
+#[test]
+fn crashes_count_as_attempts_and_shutdowns_do_not() {
+    let mut fleet = Fleet::hourly(CronOptions::default());
+    for attempt in 1..=5 {
+        assert_eq!(fleet.wait_for_attempt().1, attempt);
+        fleet.status.interrupt(fleet.now, SECOND);
+    }
+    for attempt in 6..=8 {
+        assert_eq!(fleet.elect_next_instance(), Some((fleet.now, attempt)));
+    }
+    assert_eq!(fleet.elect_next_instance(), None);
+    assert_eq!(fleet.result(), RunResult::Failed);
+}
+
+#[test]
+fn a_handler_can_name_the_pause_or_give_up() {
+    let mut fleet = Fleet::hourly(CronOptions::default());
+    let (time, _) = fleet.wait_for_attempt();
+    fleet.fail(JobError::retry_after(HOUR / 2, "busy"));
+    assert_eq!(fleet.wait_for_attempt(), (time, 2));
+    assert_eq!(fleet.now, time + HOUR / 2);
+    fleet.fail(JobError::permanent("hopeless"));
+    assert_eq!(fleet.wait_for_attempt(), (time + HOUR, 1));
+
+    // A newer time replaces the retry.
+    fleet.fail(JobError::retry_after(Duration::MAX, "busy"));
+    assert_eq!(fleet.wait_for_attempt(), (time + 2 * HOUR, 1));
+}
+
+#[test]
+fn only_the_latest_second_of_a_missed_year_runs() {
+    let mut schedules = vec![Schedule::every(SECOND).unwrap()];
+    #[cfg(feature = "cron")]
+    schedules.push(Schedule::cron("* * * * * *", "Europe/Berlin").unwrap());
+    for schedule in schedules.drain(..) {
+        let mut fleet = Fleet::start(schedule, CronOptions::default(), UNIX_EPOCH);
+        fleet.now += YEAR;
+        assert_eq!(fleet.elect_next_instance(), Some((UNIX_EPOCH + YEAR, 1)));
+        fleet.succeed();
+        assert_eq!(fleet.elect_next_instance(), None);
+    }
+}
+
+#[test]
+fn the_starting_deadline_skips_only_an_old_first_attempt() {
+    let mut fleet = Fleet::hourly(CronOptions::default().starting_deadline(SECOND));
+    fleet.now = UNIX_EPOCH + 5 * HOUR + 2 * SECOND;
+    assert_eq!(fleet.elect_next_instance(), None);
+    let time = UNIX_EPOCH + 6 * HOUR;
+    fleet.now = time + SECOND;
+    assert_eq!(fleet.elect_next_instance(), Some((time, 1)));
+    fleet.fail("busy");
+    assert_eq!(fleet.wait_for_attempt(), (time, 2));
+}
+
+#[cfg(feature = "cron")]
+#[test]
+fn a_daily_job_runs_once_on_each_day_of_a_year() {
+    let start = humantime::parse_rfc3339("2030-01-01T00:00:00Z").unwrap();
+    let schedule = Schedule::cron("30 2 * * *", "Europe/Berlin").unwrap();
+    let mut fleet = Fleet::start(schedule, CronOptions::default(), start);
+    let mut times = Vec::new();
+    // An instance is elected every ten minutes, so also within the hour that is repeated.
+    while fleet.now < start + YEAR {
+        if let Some((time, _)) = fleet.elect_next_instance() {
+            times.push(format_rfc3339(time).to_string());
+            fleet.succeed();
+        }
+        fleet.now += HOUR / 6;
+    }
+    assert_eq!(times.len(), 365);
+    for (day, expected) in [
+        (88, "2030-03-30T01:30:00Z"),
+        (89, "2030-03-31T01:00:00Z"),
+        (90, "2030-04-01T00:30:00Z"),
+        (299, "2030-10-27T00:30:00Z"),
+        (300, "2030-10-28T01:30:00Z"),
+    ] {
+        assert_eq!(times[day], expected);
+    }
+}
+
+proptest! {
+    /// The servers' clock also goes back.
+    #[test]
+    fn two_schedules_side_by_side_run_no_time_twice_or_early(
+        steps in prop::collection::vec((2_u32..4, 0_u32..12), 100),
+    ) {
+        let start = UNIX_EPOCH + YEAR;
+        let schedule = Schedule::every(SECOND).unwrap();
+        let mut fleet = Fleet::start(schedule, CronOptions::default(), start);
+        let mut last_time = UNIX_EPOCH;
+        for (period, step) in steps {
+            let schedule = Schedule::every(period * SECOND).unwrap();
+            let is_change = schedule != fleet.schedule;
+            fleet.schedule = schedule;
+            fleet.now = fleet.now + step * SECOND - 4 * SECOND;
+            if let Some((time, _)) = fleet.elect_next_instance() {
+                prop_assert!(!is_change && last_time < time && time <= fleet.now);
+                prop_assert_eq!(fleet.schedule.next_after(time - SECOND), Some(time));
+                last_time = time;
+                fleet.succeed();
+            }
+        }
+    }
+}

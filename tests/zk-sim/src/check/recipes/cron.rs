@@ -1,0 +1,93 @@
+//! R15: a scheduled time is completed at most once and not early, and its attempts are recorded.
+
+use std::time::{Duration, SystemTime};
+
+use zk_client::{Decoder as _, Json};
+use zk_model::{NodeState, TreeModel};
+use zk_proto::Zxid;
+use zk_recipes::cron::{CronStatus, LastRun, RunResult};
+
+use super::Verdict;
+use crate::apps::workloads::cron::{COMPLETED_PATH, CRON_PATH, RunReport};
+use crate::check::CoveragePoint;
+
+/// Checks that the write with the attempt's token has recorded the attempt.
+pub(super) fn check_report(model: &TreeModel, report: RunReport) -> Verdict {
+    let state = model.node_at(CRON_PATH, Zxid(report.token));
+    let run = state
+        .and_then(read_status)
+        .and_then(|status| status.last_run);
+    let is_recorded = run.as_ref().is_some_and(|run| {
+        (run.scheduled_at, run.attempt) == (report.scheduled_at, report.attempt)
+            && run.result == RunResult::Running
+    });
+    if !is_recorded {
+        return Err(format!("{report:?} has begun, but the job has {run:?}"));
+    }
+    Ok(Some(match report.attempt {
+        1 => CoveragePoint::RecipeRunBegun,
+        _ => CoveragePoint::RecipeRunRepeated,
+    }))
+}
+
+pub(super) fn check_final_state(model: &TreeModel) -> Result<(), String> {
+    check_completions(model)?;
+    check_status_history(model)
+}
+
+/// The completed times must grow.
+fn check_completions(model: &TreeModel) -> Result<(), String> {
+    let mut previous_ms = 0;
+    for (zxid, state) in model.node_history(COMPLETED_PATH) {
+        let data = state.and_then(|state| state.data.as_deref());
+        let text = String::from_utf8_lossy(data.unwrap_or_default());
+        let Ok(time_ms) = text.parse::<u64>() else {
+            continue;
+        };
+        if time_ms <= previous_ms {
+            return Err(format!("{zxid} completes {time_ms} after {previous_ms}"));
+        }
+        previous_ms = time_ms;
+    }
+    Ok(())
+}
+
+/// Compares each recorded run with the one before it, and with the servers' clocks.
+fn check_status_history(model: &TreeModel) -> Result<(), String> {
+    let mut previous: Option<LastRun> = None;
+    let mut latest_clock = SystemTime::UNIX_EPOCH;
+    for (zxid, state) in model.node_history(CRON_PATH) {
+        let Some(state) = state else { continue };
+        let run = read_status(state).and_then(|status| status.last_run);
+        if let Some(run) = &run
+            && run.scheduled_at > latest_clock
+        {
+            return Err(format!("at {zxid}, {run:?} is early"));
+        }
+        if !may_follow(previous.as_ref(), run.as_ref()) {
+            return Err(format!("at {zxid}, {run:?} follows {previous:?}"));
+        }
+        let mtime = Duration::from_millis(state.mtime.unsigned_abs());
+        latest_clock = latest_clock.max(SystemTime::UNIX_EPOCH + mtime);
+        previous = run;
+    }
+    Ok(())
+}
+
+fn may_follow(previous: Option<&LastRun>, next: Option<&LastRun>) -> bool {
+    let (Some(previous), Some(next)) = (previous, next) else {
+        return previous.is_none();
+    };
+    let is_over = matches!(previous.result, RunResult::Succeeded | RunResult::Failed);
+    if next.scheduled_at != previous.scheduled_at {
+        next.scheduled_at > previous.scheduled_at && next.attempt == 1
+    } else if is_over {
+        next == previous
+    } else {
+        (previous.attempt..=previous.attempt + 1).contains(&next.attempt)
+    }
+}
+
+fn read_status(state: &NodeState) -> Option<CronStatus> {
+    Json.decode(state.data.as_deref()?).ok()
+}
