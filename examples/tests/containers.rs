@@ -2,5 +2,3 @@
 
 #[path = "../container_test/main.rs"]
 mod container_test;
-#[path = "../web_service/test.rs"]
-mod web_service;

@@ -3,3 +3,5 @@
 
 mod run;
 mod server;
+#[path = "../web_service/test.rs"]
+mod web_service;

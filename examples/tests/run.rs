@@ -117,8 +117,11 @@ async fn each_ticket_is_sold_once_whenever_a_former_holder_continues() {
         read_until(&mut lines, "sold once").await;
         assert_exits_successfully(child).await;
     };
-    let demos = STEPS.map(|first| STEPS.map(|second| run_demo(first, second)));
-    futures::future::join_all(demos.into_iter().flatten()).await;
+    let mut demos = Vec::new();
+    for first in STEPS {
+        demos.extend(STEPS.map(|second| Box::pin(run_demo(first, second))));
+    }
+    futures::future::join_all(demos).await;
 }
 
 #[tokio::test]
@@ -272,14 +275,14 @@ async fn the_bus_copies_each_row_once_although_cores_are_killed() {
 }
 
 #[tokio::test]
-async fn a_web_service_hands_over_when_it_is_terminated() {
+async fn a_web_service_takes_each_payment_once_and_reports_the_sum() {
     let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_web_service"), &[]);
     for text in [
-        "web-1     leads",
-        "web-1 answers: Welcome, Ada!",
+        "payments/a 3000: 200 paid",
+        "payments/a 3000: 200 paid",
+        "payments/b 3000: 409",
+        "reports 5000 cents",
         "kill -TERM",
-        "web-2     leads",
-        "web-2 answers: Ahoy, Ada!",
         "web-2     has stopped",
     ] {
         read_until(&mut lines, text).await;

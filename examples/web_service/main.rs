@@ -1,102 +1,85 @@
-//! A web service elects a leader, follows a configuration, registers itself, and shuts down
-//! cleanly. See `README.md`.
+//! A whole service: a fenced lock for each order, checked settings, background jobs, a scheduled
+//! report, and a clean shutdown. See `README.md`.
 #![expect(clippy::print_stdout, reason = "shows what happens")]
 #![expect(clippy::disallowed_methods, reason = "opens sockets")]
 
+mod database;
 mod http;
+mod routes;
 mod service;
+mod settings;
+mod shop;
 
-use std::time::Duration;
-
-use anyhow::{Context, bail};
+use anyhow::{Context, Result, bail};
 use rustix::process::Signal;
-use tracing_subscriber::filter::LevelFilter;
 use zk_client::Client;
 use zk_examples::{OutputLine, ProcessTimeline};
-use zk_recipes::{ConfigStore, Registry};
+use zk_recipes::ConfigStore;
+use zk_recipes::config::ConfigStoreOptions;
 
-use crate::service::{REGISTRY_PATH, SERVICE_NAME, SETTINGS_PATH, Settings};
+use crate::settings::{SETTINGS_PATH, Settings, check_settings};
 
 const USAGE: &str = "usage:
-  web_service [SERVERS]          shows everything, with its own server or with yours
-  web_service SERVERS serve ID   runs one instance";
+  web_service [SERVERS]                   shows everything, with its own server or with yours
+  web_service SERVERS serve ID DATABASE   runs one instance; all use the same SQLite file";
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> anyhow::Result<()> {
+async fn main() -> Result<()> {
     let (servers, role) = zk_examples::parse_arguments().await?;
     match role[..] {
         [] => run_demo(&servers.addresses).await,
-        ["serve", id] => {
-            let warnings = tracing_subscriber::fmt().with_max_level(LevelFilter::WARN);
-            warnings.with_writer(std::io::stderr).init();
-            service::run(&servers.addresses, id).await
+        ["serve", id, database_file] => {
+            zk_examples::print_warnings();
+            service::run(&servers.addresses, id, database_file).await
         }
         _ => bail!(USAGE),
     }
 }
 
-/// Starts two instances, changes their greeting, and stops one after the other.
-async fn run_demo(servers: &str) -> anyhow::Result<()> {
+/// Starts two instances, pays through both, and stops one after the other.
+async fn run_demo(servers: &str) -> Result<()> {
     let zk = Client::connect(servers).await?;
+    let options = ConfigStoreOptions::default().check(check_settings);
+    let settings = Settings {
+        order_cents_max: 5000,
+    };
+    let store = ConfigStore::with_options(&zk, SETTINGS_PATH, options);
+    store.publish(&settings).await?;
+
+    let file = tempfile::NamedTempFile::new()?;
+    let database = file.path().to_str().context("the path is not UTF-8")?;
     let mut timeline = ProcessTimeline::default();
-    timeline.spawn_process("web-1", &[servers, "serve", "web-1"])?;
-    wait_for_line(&mut timeline, "web-1", "leads").await?;
-    timeline.spawn_process("web-2", &[servers, "serve", "web-2"])?;
-    wait_for_line(&mut timeline, "web-2", "listens").await?;
+    let mut addresses = Vec::new();
+    for id in ["web-1", "web-2"] {
+        timeline.spawn_process(id, &[servers, "serve", id, database])?;
+        let line = wait_for_line(&mut timeline, id, "listens on ").await?;
+        addresses.push(line.replace("listens on ", ""));
+    }
 
-    for (leader, greeting, instance_count) in [("web-1", "Welcome", 2), ("web-2", "Ahoy", 1)] {
-        wait_for_line(&mut timeline, leader, "leads").await?;
-        let settings = Settings {
-            greeting: greeting.to_owned(),
-        };
-        ConfigStore::new(&zk, SETTINGS_PATH)
-            .publish(&settings)
-            .await?;
-        timeline.print("operator", &format!("published the greeting {greeting}"));
+    // The second request repeats the first one.
+    let payments = [("a", "3000"), ("a", "3000"), ("b", "3000"), ("c", "2000")];
+    for (address, (payment, cents)) in addresses.iter().cycle().zip(payments) {
+        let request = format!("PUT /orders/7/payments/{payment}");
+        let call = http::call(address, &request, cents);
+        let answer = timeline.print_during(call).await?;
+        timeline.print("caller", &format!("{request} {cents}: {answer}"));
+    }
 
-        for answer in wait_for_greetings(&zk, greeting, instance_count).await? {
-            timeline.print("caller", &answer);
-        }
-
-        timeline.signal(leader, Signal::TERM, "<-- kill -TERM")?;
-        wait_for_line(&mut timeline, leader, "has stopped").await?;
+    let is_full_report = |line: &OutputLine| line.text.starts_with("reports 5000 cents");
+    timeline.print_until(is_full_report).await?;
+    for id in ["web-1", "web-2"] {
+        timeline.signal(id, Signal::TERM, "<-- kill -TERM")?;
+        wait_for_line(&mut timeline, id, "has stopped").await?;
     }
     Ok(())
 }
 
-/// Calls the registered instances until `count` of them use the greeting. Returns their answers.
-async fn wait_for_greetings(
-    zk: &Client,
-    greeting: &str,
-    count: usize,
-) -> anyhow::Result<Vec<String>> {
-    let registry = Registry::<serde_json::Value>::new(zk, REGISTRY_PATH);
-    loop {
-        let mut answers = Vec::new();
-        for instance in registry.instances(SERVICE_NAME).await? {
-            let host = instance.address.context("the instance has no address")?;
-            let port = instance.port.context("the instance has no port")?;
-            let answer = http::call(&format!("{host}:{port}"), "POST /greet", "Ada").await?;
-            if answer.starts_with(greeting) {
-                answers.push(format!("{} answers: {answer}", instance.id));
-            }
-        }
-        if answers.len() >= count {
-            return Ok(answers);
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-}
-
-/// Waits until a process has printed a line with this start, now or earlier.
-async fn wait_for_line(
-    timeline: &mut ProcessTimeline,
-    name: &str,
-    start: &str,
-) -> anyhow::Result<()> {
+/// Waits until a process has printed a line with this start, now or earlier, and returns it.
+async fn wait_for_line(timeline: &mut ProcessTimeline, name: &str, start: &str) -> Result<String> {
     let is_wanted = |line: &OutputLine| line.name == name && line.text.starts_with(start);
     if !timeline.lines().iter().any(is_wanted) {
         timeline.print_until(is_wanted).await?;
     }
-    Ok(())
+    let line = timeline.lines().iter().find(|line| is_wanted(line));
+    Ok(line.context("the line is missing")?.text.clone())
 }

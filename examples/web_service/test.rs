@@ -1,124 +1,234 @@
-//! The web service keeps answering while servers in containers fail, and loses no request when it
-//! stops.
+//! Three instances keep orders, receipts and reports right while instances and servers fail.
 #![expect(clippy::disallowed_methods, reason = "opens sockets")]
 
 mod http;
 
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
+use tempfile::NamedTempFile;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
-use tokio::process::{Child, ChildStdout, Command};
+use tokio::process::{Child, Command};
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use zk_client::Client;
-use zk_recipes::{ConfigStore, Registry};
-use zk_testkit::container::Ensemble;
+use zk_recipes::{ConfigStore, Queue, Registry};
+use zk_testkit::{Ensemble, TestServer};
 
 /// The time limit for each wait, even on a busy machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const IDS: [&str; 3] = ["web-1", "web-2", "web-3"];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_web_service_survives_outages_and_stops_cleanly() -> Result<()> {
-    let builder = Ensemble::builder().servers(3).image("zk-server", "latest");
-    let ensemble = builder.start().await?;
-    let servers = ensemble.connect_string();
+async fn three_instances_survive_restarts_a_crash_and_a_failover() -> Result<()> {
+    let mut ensemble = Ensemble::start(3).await?;
+    let (servers, zk) = (ensemble.connect_string(), ensemble.client().await?);
+    publish_limit(&zk, 1_000_000).await?;
+    let database = NamedTempFile::new()?;
+    let callers = Callers::default();
+    let mut instances = BTreeMap::new();
+    let start = async |id| {
+        let instance = Instance::start(&servers, id, &database).await?;
+        let mut addresses = callers.addresses.borrow_mut();
+        addresses.insert(id, instance.address.clone());
+        anyhow::Ok((id, instance))
+    };
+    instances.extend(try_join_all(IDS.map(&start)).await?);
 
-    // Instances start, answer and stop while no server runs.
-    for id in ensemble.ids() {
-        ensemble.server(id).kill().await?;
-    }
-    let first = Instance::start(&servers, "web-1").await?;
-    assert_eq!(first.greet().await?, "Hello, Ada!");
-    assert_eq!(first.status().await?, "stale");
-    let unregistered = Instance::start(&servers, "web-0").await?;
-    unregistered.terminate()?;
-    unregistered.expect_clean_exit().await?;
-
-    // They register and elect a leader when the servers are back.
-    for id in ensemble.ids() {
-        ensemble.server(id).start().await?;
-    }
-    ensemble.wait_until_serving(&ensemble.ids()).await?;
-    let zk = ensemble.client().await?;
-    wait_for("written by web-1", async || read_report(&zk).await).await?;
-    let second = Instance::start(&servers, "web-2").await?;
-    wait_for("web-1 web-2", async || registered_ids(&zk).await).await?;
-
-    // They follow the settings after a failover of the ensemble.
-    let leader = ensemble.leader().await?;
-    ensemble.server(leader).kill().await?;
-    let store = ConfigStore::new(&zk, "/examples/web_service/settings");
-    store.publish(&json!({ "greeting": "Ahoy" })).await?;
-    for instance in [&first, &second] {
-        wait_for("Ahoy, Ada!", async || instance.greet().await).await?;
-        wait_for("ok", async || instance.status().await).await?;
-    }
-
-    // An unfinished request keeps the process and its session alive. So the process itself must
-    // give up its registration and its leadership.
-    let mut request = first.begin_request().await?;
-    first.terminate()?;
-    wait_for("web-2", async || registered_ids(&zk).await).await?;
-    wait_for("written by web-2", async || read_report(&zk).await).await?;
-    request.write_all(b"Bob").await?;
-    assert_eq!(http::read_body(request).await?, "Ahoy, Bob!");
-    first.expect_clean_exit().await?;
-
-    // A registered leader stops although it reaches no server.
-    for id in ensemble.ids() {
-        if id != leader {
-            ensemble.server(id).kill().await?;
+    let mut output = Vec::new();
+    let faults = async {
+        for id in IDS {
+            callers.wait_for_progress(&database).await?;
+            let old = instances.remove(id).context("no instance")?;
+            output.extend(old.stop().await?);
+            instances.extend([start(id).await?]);
         }
+
+        // The oldest instance writes the reports.
+        callers.wait_for_progress(&database).await?;
+        let killed = instances.remove("web-1").context("no instance")?;
+        output.extend(killed.kill().await?);
+        instances.extend([start("web-1").await?]);
+
+        callers.wait_for_progress(&database).await?;
+        let leader = ensemble.leader().await?;
+        ensemble.member(leader).kill().await;
+        callers.wait_for_progress(&database).await?;
+        callers.should_stop.set(true);
+        Ok(())
+    };
+    let payments = try_join_all((0..4).map(|caller| callers.pay_until_stopped(caller)));
+    tokio::try_join!(faults, payments)?;
+
+    // Each payment is one cent.
+    let paid = callers.paid.get().to_string();
+    let receipts = Queue::new(&zk, "/examples/web_service/receipts");
+    wait_for("0", async || Ok(receipts.len().await?.to_string())).await?;
+    ensure!(receipts.dead_letters().await?.is_empty());
+    for select in [
+        "SELECT SUM(paid_cents) FROM orders",
+        "SELECT COUNT(*) FROM payments",
+        "SELECT COUNT(*) FROM payments WHERE has_receipt",
+        "SELECT paid_cents FROM reports ORDER BY scheduled_at DESC",
+    ] {
+        let read = async || Ok(query(&database, select)?.to_string());
+        wait_for(&paid, read).await.context(select)?;
     }
-    wait_for("stale", async || second.status().await).await?;
-    assert_eq!(second.greet().await?, "Ahoy, Ada!");
-    second.terminate()?;
-    second.expect_clean_exit().await
+
+    for instance in instances.into_values() {
+        output.extend(instance.stop().await?);
+    }
+    // A line ends with the time and the attempt.
+    let reports = output.iter().filter(|line| line.starts_with("reports "));
+    let attempts = Vec::from_iter(reports.filter_map(|line| Some(line.split_once(" for ")?.1)));
+    ensure!(BTreeSet::from_iter(&attempts).len() == attempts.len());
+    ensure!(attempts.len() > IDS.len());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_starts_answers_and_stops_during_an_outage() -> Result<()> {
+    let mut server = TestServer::start().await?;
+    let database = NamedTempFile::new()?;
+    publish_limit(&server.client().await?, 100).await?;
+    server.stop().await?;
+    let instance = Instance::start(&server.connect_string(), "web-1", &database).await?;
+    assert_eq!(instance.ready().await?, "503 no settings");
+
+    server.resume().await?;
+    wait_for("200 paid", async || instance.pay("a", "100").await).await?;
+    publish_limit(&server.client().await?, 0).await?;
+    wait_for("200 stale settings", async || instance.ready().await).await?;
+    let refusal = "409 above the order's limit";
+    wait_for(refusal, async || instance.pay("b", "1").await).await?;
+
+    server.stop().await?;
+    // The request's deadline is 2 s. A session would expire after 30 s.
+    let answer = timeout(Duration::from_secs(20), instance.pay("c", "0")).await??;
+    assert_eq!(answer, "503 repeat this request");
+    instance.stop().await.map(drop)
+}
+
+/// An unfinished request keeps the process and its session alive. So the process itself must give
+/// up its registration.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_leaves_the_registry_and_then_finishes_its_requests() -> Result<()> {
+    let server = TestServer::start().await?;
+    let (zk, database) = (server.client().await?, NamedTempFile::new()?);
+    publish_limit(&zk, 100).await?;
+    let instance = Instance::start(&server.connect_string(), "web-1", &database).await?;
+    let registry = Registry::<Value>::new(&zk, "/examples/web_service/services");
+    let count = async || Ok(registry.instances("shop").await?.len().to_string());
+    wait_for("1", count).await?;
+
+    let mut request = instance.begin_request().await?;
+    let finish_request = async {
+        wait_for("0", count).await?;
+        request.write_all(b"100").await?;
+        http::read_response(request).await
+    };
+    let (_, answer) = tokio::try_join!(instance.stop(), finish_request)?;
+    assert_eq!(answer, "200 paid");
+    Ok(())
+}
+
+/// Callers that repeat each payment with the next instance until it has succeeded.
+#[derive(Default)]
+struct Callers {
+    addresses: RefCell<BTreeMap<&'static str, String>>,
+    paid: Cell<i64>,
+    should_stop: Cell<bool>,
+}
+
+impl Callers {
+    async fn pay_until_stopped(&self, caller: usize) -> Result<()> {
+        for (payment, id) in IDS.into_iter().cycle().enumerate() {
+            if self.should_stop.get() {
+                break;
+            }
+            // All callers use the same two orders.
+            let request = format!("PUT /orders/{}/payments/{caller}-{payment}", payment % 2);
+            let ids = RefCell::new(IDS.into_iter().cycle().skip_while(|other| *other != id));
+            let pay = async || {
+                let id = ids.borrow_mut().next().context("no id")?;
+                let address = self.addresses.borrow().get(id).cloned();
+                http::call(&address.context("no address")?, &request, "1").await
+            };
+            wait_for("200 paid", pay).await?;
+            self.paid.set(self.paid.get() + 1);
+            sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
+    }
+
+    /// Waits for a report that includes a payment from after this call.
+    async fn wait_for_progress(&self, database: &NamedTempFile) -> Result<()> {
+        let paid = query(database, "SELECT COUNT(*) FROM payments")?;
+        let select = format!("SELECT EXISTS (SELECT * FROM reports WHERE paid_cents > {paid})");
+        wait_for("1", async || Ok(query(database, &select)?.to_string())).await
+    }
 }
 
 /// A process of the service.
 struct Instance {
     process: Child,
     address: String,
-    /// Keeps the pipe open, so that the process can print.
-    _output: Lines<BufReader<ChildStdout>>,
+    output: JoinHandle<Vec<String>>,
 }
 
 impl Instance {
-    async fn start(servers: &str, id: &str) -> Result<Self> {
+    async fn start(servers: &str, id: &str, database: &NamedTempFile) -> Result<Self> {
         let mut process = Command::new(env!("CARGO_BIN_EXE_web_service"))
             .args([servers, "serve", id])
+            .arg(database.path())
             .stdout(Stdio::piped())
             .kill_on_drop(true)
             .spawn()?;
         let stdout = process.stdout.take().context("the output is no pipe")?;
-        let mut output = BufReader::new(stdout).lines();
-        let line = timeout(WAIT_TIMEOUT, output.next_line()).await??;
-        let line = line.context("the process has ended")?;
-        let address = line.strip_prefix("listens on ").context("no address")?;
+        let mut lines = BufReader::new(stdout).lines();
+        let address = loop {
+            let line = timeout(WAIT_TIMEOUT, lines.next_line()).await??;
+            let line = line.context("the process has ended")?;
+            if let Some(address) = line.strip_prefix("listens on ") {
+                break address.to_owned();
+            }
+        };
+        let output = tokio::spawn(async move {
+            let mut output = Vec::new();
+            while let Ok(Some(line)) = lines.next_line().await {
+                println!("{line}");
+                output.push(line);
+            }
+            output
+        });
         Ok(Self {
             process,
-            address: address.to_owned(),
-            _output: output,
+            address,
+            output,
         })
     }
 
-    async fn greet(&self) -> Result<String> {
-        http::call(&self.address, "POST /greet", "Ada").await
+    async fn pay(&self, payment: &str, cents: &str) -> Result<String> {
+        let request = format!("PUT /orders/7/payments/{payment}");
+        http::call(&self.address, &request, cents).await
     }
 
-    async fn status(&self) -> Result<String> {
-        http::call(&self.address, "GET /status", "").await
+    async fn ready(&self) -> Result<String> {
+        http::call(&self.address, "GET /ready", "").await
     }
 
-    /// Returns a connection on which the service waits for a name of three bytes.
+    /// Returns a connection on which the service waits for an amount of three digits.
     async fn begin_request(&self) -> Result<TcpStream> {
-        const HEAD: &[u8] = b"POST /greet HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\
-                              Expect: 100-continue\r\nContent-Length: 3\r\n\r\n";
+        const HEAD: &[u8] = b"PUT /orders/7/payments/a HTTP/1.1\r\nHost: web\r\n\
+                              Connection: close\r\nExpect: 100-continue\r\n\
+                              Content-Length: 3\r\n\r\n";
         const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
         let mut stream = TcpStream::connect(&self.address).await?;
         stream.write_all(HEAD).await?;
@@ -128,31 +238,32 @@ impl Instance {
         Ok(stream)
     }
 
-    fn terminate(&self) -> Result<()> {
+    /// Sends SIGTERM, expects a clean exit, and returns the output.
+    async fn stop(mut self) -> Result<Vec<String>> {
         let id = self.process.id().context("the process has ended")?;
         let pid = Pid::from_raw(id.try_into()?).context("the process has no id")?;
-        Ok(kill_process(pid, Signal::TERM)?)
-    }
-
-    async fn expect_clean_exit(mut self) -> Result<()> {
+        kill_process(pid, Signal::TERM)?;
         let status = timeout(WAIT_TIMEOUT, self.process.wait()).await??;
         ensure!(status.success(), "the service has ended with {status}");
-        Ok(())
+        Ok(self.output.await?)
+    }
+
+    async fn kill(mut self) -> Result<Vec<String>> {
+        self.process.kill().await?;
+        Ok(self.output.await?)
     }
 }
 
-async fn read_report(zk: &Client) -> Result<String> {
-    let report = zk.get("/examples/web_service/report").await?;
-    Ok(String::from_utf8(report.data.to_vec())?)
+/// Publishes without the service's check, as an operator with `zk config set` does.
+async fn publish_limit(zk: &Client, cents: u32) -> Result<()> {
+    let store = ConfigStore::new(zk, "/examples/web_service/settings");
+    Ok(store.publish(&json!({ "order_cents_max": cents })).await?)
 }
 
-/// The sorted ids of the instances, with spaces between them.
-async fn registered_ids(zk: &Client) -> Result<String> {
-    let registry = Registry::<Value>::new(zk, "/examples/web_service/services");
-    let instances = registry.instances("greeter").await?;
-    let mut ids: Vec<_> = instances.into_iter().map(|instance| instance.id).collect();
-    ids.sort();
-    Ok(ids.join(" "))
+fn query(database: &NamedTempFile, select: &str) -> Result<i64> {
+    let connection = rusqlite::Connection::open(database.path())?;
+    connection.busy_timeout(WAIT_TIMEOUT)?;
+    Ok(connection.query_row(select, [], |row| row.get(0))?)
 }
 
 /// Repeats `read` until it returns the expected text.

@@ -1,0 +1,102 @@
+//! What the service does: payments, their receipts, and a report.
+
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use anyhow::Result;
+use zk_client::{Client, Json};
+use zk_recipes::config::ConfigOptions;
+use zk_recipes::cron::CronRun;
+use zk_recipes::lock::MutexGuard;
+use zk_recipes::queue::{Job, QueueOptions};
+use zk_recipes::{Config, JobError, Mutex, Queue, escape_name};
+
+use crate::database::{Database, PaymentId};
+use crate::settings::{SETTINGS_PATH, Settings, check_settings};
+
+const ORDER_LOCKS_PATH: &str = "/examples/web_service/orders";
+const RECEIPTS_PATH: &str = "/examples/web_service/receipts";
+
+/// The state that all requests and jobs of an instance share.
+pub(crate) struct Shop {
+    zk: Client,
+    database: Database,
+    pub(crate) settings: Config<Settings>,
+    pub(crate) receipts: Queue<PaymentId>,
+}
+
+pub(crate) enum PaymentResult {
+    Stored,
+    AboveLimit,
+    /// The id belongs to a payment of another amount.
+    IdInUse,
+}
+
+impl Shop {
+    /// This does not wait for ZooKeeper, so the service also starts during an outage.
+    pub(crate) fn new(zk: &Client, database: Database) -> Self {
+        let settings_options = ConfigOptions::default().check(check_settings);
+        let receipt_options = QueueOptions::default()
+            .work_max(Duration::from_secs(60))
+            .deliveries_max(8)
+            .redelivery_pause(Duration::from_secs(1));
+        Self {
+            zk: zk.clone(),
+            database,
+            settings: Config::with_options(zk, SETTINGS_PATH, settings_options),
+            receipts: Queue::with_options(zk, RECEIPTS_PATH, receipt_options.codec(Json)),
+        }
+    }
+
+    /// Locks an order and raises its fence. Returns the guard and the sum of the payments.
+    async fn lock_order(&self, order: &str) -> Result<(MutexGuard, u32)> {
+        let path = format!("{ORDER_LOCKS_PATH}/{}", escape_name(order));
+        let guard = Mutex::new(&self.zk, path).lock().await?;
+        let paid_cents = self.database.raise_fence(order, guard.token()).await?;
+        Ok((guard, paid_cents))
+    }
+
+    /// Stores a payment once, however often it is requested. The future may be dropped at any time.
+    pub(crate) async fn pay(&self, id: PaymentId, cents: u32) -> Result<PaymentResult> {
+        let settings = self.settings.ready().await?;
+        let (guard, paid_cents) = self.lock_order(&id.order).await?;
+        match self.database.read_payment(&id).await? {
+            Some(stored_cents) if stored_cents == cents => return Ok(PaymentResult::Stored),
+            Some(_) => return Ok(PaymentResult::IdInUse),
+            None => {}
+        }
+        let sum = paid_cents.checked_add(cents);
+        let Some(sum) = sum.filter(|sum| *sum <= settings.order_cents_max) else {
+            return Ok(PaymentResult::AboveLimit);
+        };
+
+        // No transaction covers both the queue and the database. The job comes first, so a crash
+        // in between leaves a job without a payment, and never a payment without a receipt.
+        self.receipts.put(&id).await?;
+        let token = guard.token();
+        self.database.write_payment(id, cents, sum, token).await?;
+        Ok(PaymentResult::Stored)
+    }
+
+    pub(crate) async fn send_receipt(self: Arc<Self>, job: Job<PaymentId>) -> Result<(), JobError> {
+        let id = job.item();
+        // From here on, the request that has added this job can no longer store its payment.
+        drop(self.lock_order(&id.order).await?);
+        if let Some(cents) = self.database.read_payment(id).await? {
+            // After a crash, this can be repeated. Give a mail service the id as idempotency key.
+            println!("has sent a receipt for {cents} cents");
+            self.database.record_receipt(id).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn write_report(&self, run: CronRun) -> Result<(), JobError> {
+        let time = run.scheduled_at().duration_since(UNIX_EPOCH)?.as_secs();
+        let cents = self.database.write_report(time.try_into()?).await?;
+        println!(
+            "reports {cents} cents for {time}, in attempt {}",
+            run.attempt()
+        );
+        Ok(())
+    }
+}
