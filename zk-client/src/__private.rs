@@ -6,7 +6,7 @@
 //! | Type | File |
 //! |---|---|
 //! | `Handle`, `SessionRef` | `handle/recipe_support.rs` |
-//! | `ClientBuilder`, `Error`, `Create`, `ChildPages`, `Take`, `Txn` | the file of the type |
+//! | `ClientBuilder`, `Error`, `Create`, `ChildPages`, `Pending`, `Take`, `Txn` | its own file |
 
 pub use crate::net::connect_string::ConnectString;
 pub use crate::ops::acl_copy::{has_hidden_hash, has_same_readers};

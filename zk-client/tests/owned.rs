@@ -47,7 +47,7 @@ async fn a_persistent_znode_is_found_in_the_next_session() {
 async fn a_name_can_be_protected_like_another_library_does() {
     let (_fake, zk, mut connection) = connect().await;
     let create = zk.create("/l/__lock__", "").ephemeral().sequential();
-    let create = create.protected_as(|uuid| uuid.simple().to_string());
+    let create = create.protected_as(|path, uuid| path.push_str(&uuid.simple().to_string()));
     let create = create.owned().submit();
     let (xid, path) = connection.expect_create(7).await;
     let (id, rest) = path.trim_start_matches("/l/").split_at(32);

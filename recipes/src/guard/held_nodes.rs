@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join, join_all};
+use futures::future::{FutureExt, join, try_join_all};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, debug_span};
 use zk_client::{Lease, OwnedNode, SessionRef, Txn, WatchEvent};
@@ -41,7 +41,7 @@ struct HeldNode {
     term_guard: EndTermOnDrop,
     _loss_watcher: AbortOnDropHandle<()>,
     /// Keeps the validity of the session renewed.
-    _lease: Lease,
+    lease: Lease,
     node: OwnedNode,
 }
 
@@ -94,7 +94,7 @@ impl HeldNodes {
                     reason: LossReason::Released,
                 },
                 _loss_watcher: AbortOnDropHandle::new(loss_watcher),
-                _lease: lease,
+                lease,
                 node,
             }],
             hold_timer: None,
@@ -183,28 +183,26 @@ impl HeldNodes {
     /// Deletes the znodes and waits until they are gone.
     pub(crate) async fn release(self) -> Result<()> {
         let releases = self.nodes.into_iter().map(HeldNode::release);
-        join_all(releases).await.into_iter().collect()
+        try_join_all(releases).await.map(drop)
     }
 }
 
 impl HeldNode {
-    async fn release(self) -> Result<()> {
-        let Self {
-            term_guard, node, ..
-        } = self;
-        drop(term_guard);
-        delete_owned_node(node).await
+    /// Ends the term, and returns the deletion of the znode.
+    fn release(self) -> impl Future<Output = Result<()>> {
+        drop(self.term_guard);
+        delete_owned_node(self.node).inspect(|_| drop(self.lease))
     }
 }
 
 /// Deletes a znode and waits until it is gone.
-pub(crate) async fn delete_owned_node(node: OwnedNode) -> Result<()> {
+pub(crate) fn delete_owned_node(node: OwnedNode) -> impl Future<Output = Result<()>> {
     let session = node.session().clone();
-    match node.release().await {
+    node.release().map(move |released| match released {
         // The servers delete the znodes of a session that has ended.
         Err(_) if session.end().is_some() => Ok(()),
         released => Ok(released?),
-    }
+    })
 }
 
 /// The task that watches one znode.
@@ -213,7 +211,8 @@ async fn end_term_on_loss(watched: EndTermOnDrop, session: SessionRef) {
     let deletion = async {
         tokio::time::sleep(WATCH_DELAY).await;
         node_term.ensure_timer();
-        wait_for_node_deletion(&session, &node_term.path).await
+        // This is a large future, which a short term does not need.
+        Box::pin(wait_for_node_deletion(&session, &node_term.path)).await
     };
     let needs_connection = node_term.policy() == LossPolicy::OnSuspend;
     let reason = tokio::select! {

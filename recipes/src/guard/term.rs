@@ -20,6 +20,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::{FutureExt, select_all};
 use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -94,7 +95,8 @@ pub(crate) struct NodeTerm {
     time_limit: Mutex<Option<Instant>>,
     timer_start: Once,
     state: Mutex<TermState>,
-    ended: CancellationToken,
+    /// Notifies all waiting tasks when the state changes.
+    ended: Notify,
     /// The tokens of the terms that depend on this part.
     dependents: Mutex<Vec<CancellationToken>>,
     /// The span in which a loss is logged. `None` after the end.
@@ -448,7 +450,7 @@ impl NodeTerm {
             time_limit: Mutex::default(),
             timer_start: Once::new(),
             state: Mutex::new(TermState::Held(session)),
-            ended: CancellationToken::new(),
+            ended: Notify::new(),
             dependents: Mutex::default(),
             span: Mutex::default(),
         }
@@ -557,10 +559,11 @@ impl NodeTerm {
     async fn wait_for_end(self: &Arc<Self>) -> LossReason {
         self.ensure_timer();
         loop {
+            let ended = self.ended.notified();
             if let Some(end) = self.end_if_expired() {
                 return end;
             }
-            self.ended.cancelled().await;
+            ended.await;
         }
     }
 
@@ -585,14 +588,14 @@ impl NodeTerm {
     async fn run_timer(&self, session: &SessionRef) {
         let has_deadline = self.policy != LossPolicy::OnExpiry;
         loop {
-            let shortened = session.validity_shortened();
+            let (ended, shortened) = (self.ended.notified(), session.validity_shortened());
             let end = self.end_if_expired();
             if end.is_some() {
                 return;
             }
             tokio::select! {
                 biased;
-                () = self.ended.cancelled() => {}
+                () = ended => {}
                 () = shortened => {}
                 () = tokio::time::sleep_until(self.valid_until()), if has_deadline => {}
             }
@@ -627,7 +630,7 @@ impl NodeTerm {
         *state = TermState::Ended { reason, ended_at };
         drop(state);
         self.dependents().iter().for_each(CancellationToken::cancel);
-        self.ended.cancel();
+        self.ended.notify_waiters();
 
         let span = self.take_span();
         if self.resource == Resource::Leadership {

@@ -28,7 +28,7 @@ pub const REVOKE_REQUEST: &[u8] = b"__REVOKE__";
 /// Returns the path of a child. The directory comes from the user, and may end with a slash.
 pub(crate) fn child_path(directory: &str, name: &str) -> String {
     let separator = if directory.ends_with('/') { "" } else { "/" };
-    format!("{directory}{separator}{name}")
+    [directory, separator, name].concat()
 }
 
 /// Whether a child is bookkeeping of client or recipes, and so no item, member or contender.

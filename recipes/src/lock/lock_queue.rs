@@ -337,6 +337,7 @@ pub(crate) async fn wait_for_children<F: Future<Output = Result<bool>>>(
 #[derive(Debug)]
 pub(crate) struct LockWaiter<'a> {
     lock_queue: &'a LockQueue,
+    /// Its session repeats requests until they are answered.
     node: OwnedNode,
     /// Keeps the session's validity renewed, so that the client may hold the lock as soon as it is
     /// first.
@@ -434,10 +435,9 @@ impl<'a> LockWaiter<'a> {
 
     /// Lists the contenders, and finds this one among them.
     async fn try_read_position(&mut self) -> Result<WaiterPosition> {
-        let zk = self.node.session().until_answered();
         let mut page = match self.take_prefetched_children().await {
             Some(page) => Some(page),
-            None => self.list_predecessors(&zk).with_zxid().optional().await?,
+            None => self.list_predecessors().await?,
         };
         let position = match &mut page {
             Some((page, _)) => self.find_position_in_page(page).await?,
@@ -459,9 +459,14 @@ impl<'a> LockWaiter<'a> {
         Ok(position)
     }
 
-    fn list_predecessors(&self, zk: &Handle) -> Pending<PageNames> {
-        let own_name = self.node.created().name();
-        self.lock_queue.list_predecessors(zk, own_name)
+    /// Returns `None` if the directory is gone.
+    async fn list_predecessors(&self) -> Result<Option<(PageNames, Zxid)>> {
+        let (zk, own_name) = (self.node.session(), self.node.created().name());
+        let reply = self.lock_queue.list_predecessors(zk, own_name);
+        match reply.await_reply().await {
+            Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
+            page => Ok(Some(page?)),
+        }
     }
 
     /// Finds this contender in a page. If the page is incomplete and shows no reason to wait, this
@@ -493,7 +498,7 @@ impl<'a> LockWaiter<'a> {
         let reply = self.prefetched_children.take()?;
         // After an error, the caller lists the children again and reports the error of that
         // request.
-        let (page, zxid) = reply.with_zxid().await.ok()?;
+        let (page, zxid) = reply.await_reply().await.ok()?;
         let own_name = self.node.created().name();
         let has_own_name = page.names.iter().any(|name| name == own_name);
         has_own_name.then_some((page, zxid))

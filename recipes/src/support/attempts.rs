@@ -32,12 +32,11 @@ pub(crate) trait RetryExt {
 
 impl RetryExt for Handle {
     fn retrying(&self) -> Handle {
-        self.with_retry(RetryPolicy::default()).with_recovery(true)
+        self.with_retry_and_recovery(RetryPolicy::default())
     }
 
     fn until_answered(&self) -> Handle {
-        self.with_retry(RetryPolicy::until_answered())
-            .with_recovery(true)
+        self.with_retry_and_recovery(RetryPolicy::until_answered())
     }
 }
 

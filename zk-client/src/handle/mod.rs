@@ -106,6 +106,14 @@ struct HandleInner {
     recipe: RecipeSettings,
 }
 
+impl HandleInner {
+    fn set_retry_policy(&mut self, policy: RetryPolicy) {
+        // The deadline remains if a recipe replaces the policy with its own.
+        self.timeout = policy.time_limit.flatten().or(self.timeout);
+        self.retry_policy = Some(policy);
+    }
+}
+
 impl Handle {
     /// Returns a copy of this handle after `change`.
     fn clone_with(&self, change: impl FnOnce(&mut HandleInner)) -> Self {
@@ -243,11 +251,7 @@ impl Handle {
     /// If there are too many unanswered requests, `submit()` waits instead of failing.
     #[must_use]
     pub fn with_retry(&self, policy: RetryPolicy) -> Self {
-        self.clone_with(|inner| {
-            // The deadline remains if a recipe replaces the policy with its own.
-            inner.timeout = policy.time_limit.flatten().or(inner.timeout);
-            inner.retry_policy = Some(policy);
-        })
+        self.clone_with(|inner| inner.set_retry_policy(policy))
     }
 
     /// Returns a handle that does not repeat requests, for callers that do this themselves.
@@ -262,11 +266,14 @@ impl Handle {
     /// session, its [end](SessionRef::end) is [`SessionEnd::NotOpened`].
     #[must_use]
     pub fn session(&self) -> SessionRef {
-        let info = match &self.0.pinned_session {
-            Some(pinned_session) => Arc::clone(pinned_session),
-            None => Arc::clone(&self.0.shared.sessions.borrow()),
+        let handle = match self.0.pinned_session {
+            Some(_) => self.clone(),
+            None => {
+                let info = Arc::clone(&self.0.shared.sessions.borrow());
+                self.clone_with(|inner| inner.pinned_session = Some(info))
+            }
         };
-        self.to_session_ref(info)
+        SessionRef { handle }
     }
 
     /// Waits for a session that has not ended, and returns it. A [`SessionRef`] returns itself.
@@ -305,11 +312,6 @@ impl Handle {
     /// Returns a handle that is limited to one session.
     pub(crate) fn pinned_to_session(&self, session: &SessionRef) -> Self {
         self.clone_with(|inner| inner.pinned_session = session.0.pinned_session.clone())
-    }
-
-    fn to_session_ref(&self, info: Arc<SessionInfo>) -> SessionRef {
-        let handle = self.clone_with(|inner| inner.pinned_session = Some(info));
-        SessionRef { handle }
     }
 
     /// The state of the client.

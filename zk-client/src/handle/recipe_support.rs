@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::ops::admin::ReadSnapshot;
 use crate::ops::derived_acl::{self, AclRule};
 use crate::ops::owned::OwnedNode;
-use crate::ops::retry::Retry;
+use crate::ops::retry::{Retry, RetryPolicy};
 use crate::ops::write_turns::{self, WriteTurn};
 use crate::ops::{admin, marker, tree};
 
@@ -72,11 +72,14 @@ impl Handle {
         self.0.shared.in_flight_limit.request_count()
     }
 
-    /// Declares whether the caller finds out the outcome of its writes after a lost reply. Only
-    /// then may the client leave a hung server early.
+    /// Like [`with_retry`](Self::with_retry), for a caller that finds out the outcome of its writes
+    /// after a lost reply.
     #[must_use]
-    pub fn with_recovery(&self, has_recovery: bool) -> Self {
-        self.clone_with(|inner| inner.recipe.has_recovery = has_recovery)
+    pub fn with_retry_and_recovery(&self, policy: RetryPolicy) -> Self {
+        self.clone_with(|inner| {
+            inner.set_retry_policy(policy);
+            inner.recipe.has_recovery = true;
+        })
     }
 
     /// Returns the handle of the recipe at `path`. Missing parents, [`ensure`](Self::ensure) and
@@ -166,6 +169,12 @@ impl Handle {
 }
 
 impl Handle {
+    /// Declares whether the caller finds out the outcome of its writes after a lost reply. Only
+    /// then may the client leave a hung server early.
+    pub(crate) fn with_recovery(&self, has_recovery: bool) -> Self {
+        self.clone_with(|inner| inner.recipe.has_recovery = has_recovery)
+    }
+
     pub(crate) fn has_recovery(&self) -> bool {
         self.0.recipe.has_recovery
     }

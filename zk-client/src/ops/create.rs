@@ -15,6 +15,9 @@ use crate::handle::Handle;
 use crate::ops::owned::OwnedNode;
 use crate::ops::pending::{OutgoingRequest, OverloadPolicy, Pending};
 
+/// The room for a protection and a digit.
+const PATH_ADDITIONS_BYTES: usize = 41;
+
 /// The behavior of a create if parents of the znode are missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -47,10 +50,10 @@ pub struct Created {
 }
 
 impl Created {
-    /// Creates the result from the requested path and the path that the server returned.
-    pub(crate) fn new(handle: &Handle, requested_path: &str, path: String, stat: Stat) -> Self {
+    /// Creates the result from the length of the requested path, and the path in the reply.
+    pub(crate) fn new(handle: &Handle, requested_length: usize, path: String, stat: Stat) -> Self {
         Self {
-            seq: parse_sequence_number(requested_path, &path),
+            seq: path.get(requested_length..).and_then(parse_sequence_suffix),
             path: handle.strip_chroot(path),
             stat,
         }
@@ -86,9 +89,15 @@ impl Created {
 
 /// The number that the server has appended to a name.
 pub(crate) fn parse_sequence_number(requested_path: &str, created: &str) -> Option<i32> {
-    let suffix = created.strip_prefix(requested_path)?;
-    let number = suffix.parse().ok()?;
-    (suffix == format!("{number:010}")).then_some(number)
+    parse_sequence_suffix(created.strip_prefix(requested_path)?)
+}
+
+/// Servers pad the number with zeros to ten characters. Only a negative number can be longer.
+fn parse_sequence_suffix(suffix: &str) -> Option<i32> {
+    let number: i32 = suffix.parse().ok()?;
+    let length = if number <= -1_000_000_000 { 11 } else { 10 };
+    let has_right_sign = suffix.starts_with(['+', '-']) == (number < 0);
+    (suffix.len() == length && has_right_sign).then_some(number)
 }
 
 /// Creates a znode. By default it is persistent and gets the client's default ACL.
@@ -113,7 +122,7 @@ pub struct Create {
     ttl: Option<Duration>,
     acl: Option<Vec<Acl>>,
     /// Creates the prefix by which the client finds the znode again.
-    protection_prefix: Option<fn(&Uuid) -> String>,
+    protection_prefix: Option<fn(&mut String, &Uuid)>,
     pub(crate) parents: Parents,
     pub(crate) timeout: Option<Duration>,
 }
@@ -171,7 +180,10 @@ impl Create {
     /// background. If the connection is lost during several attempts, the create fails with
     /// [`ErrorKind::ConnectionLoss`].
     pub fn protected(self) -> Self {
-        self.protected_as(|uuid| format!("_c_{uuid}-"))
+        self.protected_as(|path, uuid| {
+            let mut buffer = Uuid::encode_buffer();
+            path.extend(["_c_", uuid.hyphenated().encode_lower(&mut buffer), "-"]);
+        })
     }
 
     /// Returns an [`OwnedNode`](crate::OwnedNode), which deletes the znode when it is dropped. If
@@ -233,19 +245,7 @@ impl Create {
     /// Creates the request. `uuid` makes the name of a protected znode unique.
     pub(crate) fn prepare(&self, uuid: Option<&Uuid>) -> Result<PreparedCreate> {
         let mode = self.create_mode()?;
-        let mut path = self.path.clone();
-        if let Some((prefix, uuid)) = self.protection_prefix.zip(uuid) {
-            let name_start = path.rfind('/').map_or(0, |slash| slash + 1);
-            path.insert_str(name_start, &prefix(uuid));
-        }
-        // The server checks the path of a sequential znode together with a number, so do the same
-        // here.
-        let checked = if mode.is_sequential() {
-            Path::parse(&format!("{path}1")).map(drop)
-        } else {
-            Path::parse(&path).map(drop)
-        };
-        checked.map_err(|error| self.not_applied_error(ErrorKind::InvalidPath(error)))?;
+        let path = self.checked_path(uuid)?;
         let ttl_ms = match self.ttl {
             None => 0,
             Some(ttl) => i64::try_from(ttl.as_millis())
@@ -288,6 +288,27 @@ impl Create {
         }
     }
 
+    /// The path with the protection before its last part.
+    fn checked_path(&self, uuid: Option<&Uuid>) -> Result<String> {
+        let name_start = self.path.rfind('/').map_or(0, |slash| slash + 1);
+        let (directory, name) = self.path.split_at(name_start);
+        let mut path = String::with_capacity(self.path.len() + PATH_ADDITIONS_BYTES);
+        path.push_str(directory);
+        if let Some((push_prefix, uuid)) = self.protection_prefix.zip(uuid) {
+            push_prefix(&mut path, uuid);
+        }
+        path.push_str(name);
+
+        // The server checks the path of a sequential znode together with a number, so do the same
+        // here.
+        let length = path.len();
+        path.extend(self.sequential.then_some('1'));
+        Path::parse(&path)
+            .map_err(|error| self.not_applied_error(ErrorKind::InvalidPath(error)))?;
+        path.truncate(length);
+        Ok(path)
+    }
+
     fn create_mode(&self) -> Result<CreateMode> {
         if self.ttl.is_some() && self.mode != CreateMode::PersistentWithTtl {
             return Err(
@@ -319,8 +340,8 @@ impl Create {
 #[doc(hidden)]
 impl Create {
     /// Like [`protected`](Self::protected), but with another prefix, for znodes that other
-    /// libraries must recognize. The prefix must contain the whole UUID.
-    pub fn protected_as(mut self, prefix: fn(&Uuid) -> String) -> Self {
+    /// libraries must recognize. The function appends the prefix, with the whole UUID, to a path.
+    pub fn protected_as(mut self, prefix: fn(&mut String, &Uuid)) -> Self {
         self.protection_prefix = Some(prefix);
         self
     }
@@ -339,13 +360,14 @@ impl PreparedCreate {
         on_overload: OverloadPolicy,
         timeout: Option<Duration>,
     ) -> Pending<Created> {
-        let requested_path = self.0.path.clone();
-        let outgoing = OutgoingRequest::new(Request::Create(self.0), timeout);
-        let reply = outgoing.send(handle.clone(), on_overload, |_, response| match response {
-            Response::PathAndStat(path, stat) => Some((path, stat)),
-            _ => None,
-        });
-        reply.and_then(move |(path, stat)| Ok(Created::new(&handle, &requested_path, path, stat)))
+        let requested_length = self.0.path.len();
+        let outgoing = self.into_request(timeout);
+        let reply = outgoing.send(handle.clone(), on_overload, convert_create_reply);
+        reply.and_then(move |(path, stat)| Ok(Created::new(&handle, requested_length, path, stat)))
+    }
+
+    pub(crate) fn into_request(self, timeout: Option<Duration>) -> OutgoingRequest {
+        OutgoingRequest::new(Request::Create(self.0), timeout)
     }
 
     pub(crate) fn path(&self) -> &str {
@@ -359,6 +381,14 @@ impl PreparedCreate {
             self.0.op = OpCode::CREATE;
         }
         MultiOp::Create(self.0)
+    }
+}
+
+/// Returns the absolute path and the Stat of the new znode.
+pub(super) fn convert_create_reply(_: &Handle, response: Response) -> Option<(String, Stat)> {
+    match response {
+        Response::PathAndStat(path, stat) => Some((path, stat)),
+        _ => None,
     }
 }
 

@@ -21,9 +21,9 @@
 
 use uuid::Uuid;
 use zk_proto::path::parent_of;
-use zk_proto::{OpCode, Zxid};
+use zk_proto::{OpCode, Stat, Zxid};
 
-use super::create::{Create, Created, PreparedCreate};
+use super::create::{Create, Created, PreparedCreate, convert_create_reply};
 use super::listing::DirectorySearch;
 use super::owned::{DeleteOnDrop, OwnedNode};
 use super::parents::{EarlyDirectory, MissingParents};
@@ -33,6 +33,9 @@ use super::txn::{Txn, TxnOp, TxnResult, mismatched_results_error};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::{Handle, SessionRef};
 use crate::session::CleanupTarget;
+
+/// The absolute path and the Stat of a new znode.
+type NewNode = (String, Stat);
 
 /// Sends the first request at once, and the others when the future is polled. With a `txn`, the
 /// create is the last operation of that transaction.
@@ -79,6 +82,8 @@ struct CreateLoop {
     /// Armed while a protected znode may exist.
     delete_on_drop: DeleteOnDrop,
     retry: Retry,
+    /// The length of the absolute path in the request. The sequence number follows it.
+    requested_length: usize,
 }
 
 impl CreateLoop {
@@ -92,6 +97,7 @@ impl CreateLoop {
             txn,
             session,
             has_lost_reply: false,
+            requested_length: 0,
         }
     }
 
@@ -107,8 +113,9 @@ impl CreateLoop {
 
     /// Prepares the deletion, then sends the create once. The session sends a deletion after all
     /// earlier requests, so the deletion sees the znode.
-    fn send(&mut self, on_overload: OverloadPolicy) -> Result<Pending<Created>> {
+    fn send(&mut self, on_overload: OverloadPolicy) -> Result<Pending<NewNode>> {
         let prepared = self.create.prepare(self.uuid.as_ref())?;
+        self.requested_length = prepared.path().len();
         if self.uuid.is_some() {
             let path = prepared.path().to_owned();
             let target = if self.create.is_sequential() {
@@ -121,23 +128,25 @@ impl CreateLoop {
         Ok(match self.txn.clone() {
             Some(txn) => send_in_txn(txn, prepared, &self.session, on_overload),
             None => {
-                let timeout = self.retry.deadline.remaining();
-                let mut zk = self.handle().without_retry();
-                if self.uuid.is_some() && self.is_safe_to_recreate() {
-                    zk = zk.with_recovery(true);
-                }
-                prepared.send(zk, on_overload, timeout)
+                let mut outgoing = prepared.into_request(self.retry.deadline.remaining());
+                outgoing.has_recovery = self.uuid.is_some() && self.is_safe_to_recreate();
+                outgoing.send_once(self.handle().clone(), on_overload, convert_create_reply)
             }
         })
     }
 
-    async fn run_until_created(&mut self, mut reply: Pending<Created>) -> Result<(Created, Zxid)> {
+    async fn run_until_created(&mut self, reply: Pending<NewNode>) -> Result<(NewNode, Zxid)> {
+        match reply.await_reply().await {
+            Ok(created) => Ok(created),
+            // The recovery is a large future, which most creates do not need.
+            Err(error) => Box::pin(self.recover(error)).await,
+        }
+    }
+
+    /// Removes the cause of each error and sends the create again, until the znode exists.
+    async fn recover(&mut self, mut error: Error) -> Result<(NewNode, Zxid)> {
         let mut missing_parents = MissingParents::default();
         loop {
-            let error = match reply.await_reply().await {
-                Ok(created) => return Ok(created),
-                Err(error) => error,
-            };
             if self.can_continue_in_next_session(&error) {
                 self.switch_to_next_session().await?;
             } else if error.outcome() == Outcome::Unknown {
@@ -155,13 +164,16 @@ impl CreateLoop {
                     return Err(error);
                 }
             }
-            reply = self.send(OverloadPolicy::Wait)?;
+            error = match self.send(OverloadPolicy::Wait)?.await_reply().await {
+                Ok(created) => return Ok(created),
+                Err(error) => error,
+            };
         }
     }
 
     /// Returns the znode if the create has made one, or `None` if the client must send the create
     /// again.
-    async fn on_lost_reply(&mut self, error: Error) -> Result<Option<(Created, Zxid)>> {
+    async fn on_lost_reply(&mut self, error: Error) -> Result<Option<(NewNode, Zxid)>> {
         if self.uuid.is_none() || !error.is_transient() {
             return Err(error);
         }
@@ -213,7 +225,7 @@ impl CreateLoop {
     }
 
     /// Returns the znode that a create without a reply has made, if there is one.
-    async fn find_created_node(&self) -> Result<Option<(Created, Zxid)>> {
+    async fn find_created_node(&self) -> Result<Option<(NewNode, Zxid)>> {
         let prepared = self.create.prepare(self.uuid.as_ref())?;
         let requested_path = prepared.path();
         let policy = self.handle().retry_policy();
@@ -242,19 +254,17 @@ impl CreateLoop {
                 zk.discard(&path)?;
                 continue;
             }
-            let created = Created::new(&self.create.handle, requested_path, path, stat);
-            return Ok(Some((created, zxid)));
+            return Ok(Some(((path, stat), zxid)));
         }
         Ok(None)
     }
 
-    fn into_owned(mut self, created: Created) -> OwnedNode {
+    fn into_owned(mut self, (path, stat): NewNode) -> OwnedNode {
         // The path is known now, so the deletion needs no search.
         if self.uuid.is_some() && !self.has_lost_reply {
-            let path = created.path().to_owned();
-            let path = self.create.handle.prepend_chroot_unchecked(path);
-            self.delete_on_drop.arm(CleanupTarget::Path(path));
+            self.delete_on_drop.arm(CleanupTarget::Path(path.clone()));
         }
+        let created = Created::new(&self.create.handle, self.requested_length, path, stat);
         OwnedNode::new(created, self.session, self.delete_on_drop)
     }
 }
@@ -266,8 +276,7 @@ fn send_in_txn(
     create: PreparedCreate,
     session: &SessionRef,
     on_overload: OverloadPolicy,
-) -> Pending<Created> {
-    let requested_path = create.path().to_owned();
+) -> Pending<NewNode> {
     let txn_handle = txn.handle().pinned_to_session(session).without_retry();
     let txn = txn.with_handle(txn_handle.clone());
     let reply = txn.op(TxnOp(Ok(create.into_op()))).start(on_overload);
@@ -282,10 +291,7 @@ fn send_in_txn(
         // The transaction was applied, even if this read fails.
         let zk = session.without_chroot().with_retry(session.retry_policy());
         let error = match zk.exists(&path).await {
-            Ok(Some(stat)) => {
-                let created = Created::new(&session, &requested_path, path, stat);
-                return Ok((created, zxid));
-            }
+            Ok(Some(stat)) => return Ok(((path, stat), zxid)),
             Ok(None) => Error::not_applied(OpCode::MULTI, None, ErrorKind::NoNode),
             Err(error) => error,
         };

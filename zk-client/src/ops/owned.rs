@@ -1,7 +1,7 @@
 //! Znodes that the client deletes when a value is dropped.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use tokio::sync::oneshot;
 use zk_proto::{OpCode, Stat, Zxid};
@@ -19,7 +19,7 @@ pub(crate) struct DeleteOnDrop {
     target: Option<CleanupTarget>,
     /// The session that ends an ephemeral znode. `None` for a persistent znode.
     generation: Option<u64>,
-    released: NodeDeletedFlag,
+    released: OnceLock<NodeDeletedFlag>,
 }
 
 /// Set when a transaction has deleted the znode.
@@ -39,7 +39,7 @@ impl DeleteOnDrop {
             handle: Handle::clone(session),
             target: None,
             generation: is_ephemeral.then(|| session.generation()),
-            released: NodeDeletedFlag::default(),
+            released: OnceLock::new(),
         }
     }
 
@@ -53,7 +53,8 @@ impl DeleteOnDrop {
 
     /// Returns the znode, if it must still be deleted.
     fn take_target(&mut self) -> Option<CleanupTarget> {
-        let is_released = self.released.0.load(Ordering::Relaxed);
+        let flag = self.released.get();
+        let is_released = flag.is_some_and(|flag| flag.0.load(Ordering::Relaxed));
         self.target.take().filter(|_| !is_released)
     }
 }
@@ -117,7 +118,7 @@ impl OwnedNode {
             ..Stat::default()
         };
         let path = session.prepend_chroot_unchecked(path);
-        let created = Created::new(&session, &path, path.clone(), stat);
+        let created = Created::new(&session, path.len(), path.clone(), stat);
         let mut delete_on_drop = DeleteOnDrop::disarmed(&session, true);
         delete_on_drop.arm(CleanupTarget::FixedName { path, czxid });
         Self::new(created, session, delete_on_drop)
@@ -136,7 +137,8 @@ impl OwnedNode {
     }
 
     pub(crate) fn deleted_flag(&self) -> NodeDeletedFlag {
-        self.delete_on_drop.released.clone()
+        let released = &self.delete_on_drop.released;
+        released.get_or_init(NodeDeletedFlag::default).clone()
     }
 
     /// The path, Stat and sequence number.

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use zk_proto::path::join;
 use zk_proto::{ChildEntry, OpCode, PageCursor, PageRequest, Request, Response, Stat, Zxid};
 
-use super::pending::{OverloadPolicy, Pending};
+use super::pending::{ConvertResponseFn, OverloadPolicy, Pending};
 use super::read::{Children, Node, copy_if_small, send_path_request};
 use crate::error::{ErrorKind, Result};
 use crate::handle::Handle;
@@ -142,16 +142,8 @@ impl ChildPages {
     }
 
     fn request_page(&self) -> Pending<Response> {
-        let request = self.request.clone();
-        send_path_request(
-            self.handle.clone(),
-            OpCode::PAGE,
-            request.path.clone(),
-            None,
-            OverloadPolicy::Wait,
-            |path| Request::Page(Box::new(PageRequest { path, ..request })),
-            |_, response| Some(response),
-        )
+        let (zk, request) = (self.handle.clone(), self.request.clone());
+        send_page_request(zk, request, |_, response| Some(response))
     }
 
     async fn receive_page(&mut self, reply: Pending<Response>) -> Result<ChildPage> {
@@ -244,20 +236,37 @@ impl ChildPages {
 
     /// Requests the first page now, and returns its names. Apache's server returns all names.
     pub fn first_page_names(self) -> Pending<PageNames> {
-        self.request_page().and_then(|response| match response {
-            Response::Page(page) => Ok(PageNames {
+        send_page_request(self.handle, self.request, |_, response| match response {
+            Response::Page(page) => Some(PageNames {
                 is_complete: !page.has_earlier_children && page.next.is_none(),
                 child_count: page.stat.num_children.unsigned_abs(),
                 names: page.children.into_iter().map(|child| child.name).collect(),
             }),
-            Response::ChildrenAndStat(names, stat) => Ok(PageNames {
+            Response::ChildrenAndStat(names, stat) => Some(PageNames {
                 child_count: stat.num_children.unsigned_abs(),
                 is_complete: true,
                 names: names.into_iter().map(String::from).collect(),
             }),
-            _ => unreachable!("the session sends a page or a getChildren2"),
+            _ => None,
         })
     }
+}
+
+/// The session sends a getChildren2 instead if the server has no pages.
+fn send_page_request<T: Send + 'static>(
+    handle: Handle,
+    mut request: PageRequest,
+    convert: ConvertResponseFn<T>,
+) -> Pending<T> {
+    send_path_request(
+        handle,
+        OpCode::PAGE,
+        std::mem::take(&mut request.path),
+        None,
+        OverloadPolicy::Wait,
+        |path| Request::Page(Box::new(PageRequest { path, ..request })),
+        convert,
+    )
 }
 
 impl ListedChildren {

@@ -72,8 +72,8 @@ impl EarlyDirectory {
 fn contender_directory(create: &Create) -> Option<String> {
     let is_contender = create.is_ephemeral() && create.is_sequential();
     let may_create = create.parents != Parents::Require && create.handle.acl_source().is_none();
-    (is_contender && may_create)
-        .then(|| parent_of(&create.prepend_chroot(create.path.clone())).to_owned())
+    let directory = (is_contender && may_create).then(|| parent_of(&create.path).to_owned())?;
+    Some(create.handle.prepend_chroot_unchecked(directory))
 }
 
 fn forecast(create: &Create) -> MutexGuard<'_, DirectoryForecast> {

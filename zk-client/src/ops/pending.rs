@@ -67,8 +67,9 @@ impl<T> Pending<T> {
     }
 
     /// Returns the result and the zxid of its reply.
-    pub(crate) async fn await_reply(mut self) -> Result<(T, Zxid)> {
-        std::future::poll_fn(|context| self.poll_reply(context)).await
+    #[doc(hidden)]
+    pub fn await_reply(mut self) -> impl Future<Output = Result<(T, Zxid)>> {
+        std::future::poll_fn(move |context| self.poll_reply(context))
     }
 
     fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<Result<(T, Zxid)>> {
@@ -178,6 +179,8 @@ pub(crate) struct OutgoingRequest {
     pub(crate) watcher: Option<WatcherId>,
     /// The channel for these events, if the client's task does not know it yet.
     pub(crate) event_sender: Option<EventSender>,
+    /// Whether the caller finds out the outcome after a lost reply, whatever its handle says.
+    pub(crate) has_recovery: bool,
 }
 
 impl OutgoingRequest {
@@ -187,6 +190,7 @@ impl OutgoingRequest {
             timeout,
             watcher: None,
             event_sender: None,
+            has_recovery: false,
         }
     }
 
@@ -269,7 +273,7 @@ impl OutgoingRequest {
                 pinned_generation: handle.pinned_session().map(|pin| pin.generation),
                 timeout: self.timeout.or(handle.timeout()),
                 watcher: self.watcher,
-                is_recoverable: is_repeated || handle.has_recovery(),
+                is_recoverable: is_repeated || self.has_recovery || handle.has_recovery(),
                 cost,
             },
             event_sender: self.event_sender,

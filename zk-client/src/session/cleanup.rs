@@ -43,15 +43,15 @@ impl CleanupTarget {
     }
 
     /// The requests with which each try begins.
-    fn first_requests(&self) -> Vec<Request> {
+    fn first_requests(&self) -> [Option<Request>; 2] {
         match self.clone() {
-            Self::Path(path) => vec![delete_request(path)],
+            Self::Path(path) => [Some(delete_request(path)), None],
             Self::Prefix(prefix) => {
                 let path = parent_of(&prefix).to_owned();
                 let sync = Request::Sync { path: path.clone() };
-                vec![sync, Request::GetChildren { path, watch: false }]
+                [sync, Request::GetChildren { path, watch: false }].map(Some)
             }
-            Self::FixedName { path, .. } => vec![Request::Exists { path, watch: false }],
+            Self::FixedName { path, .. } => [Some(Request::Exists { path, watch: false }), None],
         }
     }
 }
@@ -241,9 +241,9 @@ impl<T> Session<T> {
                 try_number: cleanup.try_number,
             };
             let requests = cleanup.target.first_requests();
-            cleanup.requests_in_flight = requests.len();
+            cleanup.requests_in_flight = requests.iter().flatten().count();
             self.cleanups.running_count += 1;
-            self.send_cleanup_requests(now, request_id, requests);
+            self.send_cleanup_requests(now, request_id, requests.into_iter().flatten());
         }
     }
 
@@ -301,7 +301,7 @@ impl<T> Session<T> {
         &mut self,
         now: Duration,
         request_id: CleanupRequestId,
-        requests: Vec<Request>,
+        requests: impl IntoIterator<Item = Request>,
     ) {
         for request in requests {
             let origin = RequestOrigin::Cleanup(request_id);
