@@ -119,6 +119,8 @@ async fn a_view_finds_a_downgraded_writer_without_a_list_of_all_contenders() {
     let writer = RwLock::new(&zk, "/l").write().await.unwrap();
     add_contenders(&zk, "/l/__WRIT__", 30).await;
     let reader = writer.downgrade().await.unwrap();
+    // The writer's znode is deleted in the background.
+    zk.sync("/").await.unwrap();
 
     let (observer, proxy) = connect(&server, true).await;
     let holder = LeaderView::new(&observer, "/l").get().await.unwrap();
