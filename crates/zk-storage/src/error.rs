@@ -120,6 +120,16 @@ pub enum OpenError {
         /// The log directory.
         log_dir: PathBuf,
     },
+    /// A file is intact, but has a format that this release does not know.
+    #[error(
+        "{} was written by a later release of zk-server, and is not corrupt: start that release, \
+         or restore a backup",
+        path.display()
+    )]
+    LaterRelease {
+        /// The file.
+        path: PathBuf,
+    },
     /// Another process uses the directory.
     #[error("{} is locked: another server uses this directory", path.display())]
     Locked {
@@ -226,7 +236,11 @@ pub enum RecoverError {
         last: Zxid,
     },
     /// The checksum of an entry matches, but the entry is not a valid transaction.
-    #[error("txn log {}, offset {offset}: {source}", path.display())]
+    #[error(
+        "txn log {}, offset {offset}: {source}; the checksum matches, so a later release or \
+         another server may have written this",
+        path.display()
+    )]
     Undecodable {
         /// The log.
         path: PathBuf,

@@ -104,6 +104,15 @@ pub(crate) fn mark_complete(dirs: &DataDirectories) -> Result<(), IoError> {
     Ok(())
 }
 
+/// Whether the last line has the checksum of the others, although they are no tag.
+pub(crate) fn is_later_format(content: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(content);
+    let Some((lines, _checksum)) = text.trim_end().rsplit_once('\n') else {
+        return false;
+    };
+    append_checksum(format!("{lines}\n")) == text && parse_tag(&text).is_none()
+}
+
 fn format_tag(HistoryTag { id, stage, lineage }: &HistoryTag) -> String {
     let mut text = match stage {
         HistoryStage::Proposed(epoch) => format!("{id} {epoch}\n"),
@@ -114,6 +123,10 @@ fn format_tag(HistoryTag { id, stage, lineage }: &HistoryTag) -> String {
         let previous = start.previous_zxid.0;
         text += &format!("{} {previous:x} {:016x}\n", start.epoch, start.nonce);
     }
+    append_checksum(text)
+}
+
+fn append_checksum(text: String) -> String {
     let checksum = extend_checksum(INITIAL_CHECKSUM, text.as_bytes());
     format!("{text}{checksum:08x}\n")
 }
@@ -166,6 +179,7 @@ mod tests {
                 let mut corrupt = text.clone().into_bytes();
                 corrupt[bit / 8] ^= 1 << (bit % 8);
                 assert_eq!(parse_tag(&String::from_utf8_lossy(&corrupt)), None);
+                assert!(!is_later_format(&corrupt));
             }
         }
     }

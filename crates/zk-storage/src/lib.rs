@@ -38,6 +38,7 @@ mod fs;
 mod history;
 mod history_files;
 mod intent;
+mod later_release;
 mod log;
 mod names;
 mod purge;

@@ -186,6 +186,14 @@ impl ChangeIntent {
     }
 }
 
+/// Whether the checksum matches, but the version or the kind of change is unknown.
+pub(crate) fn is_later_format(content: &[u8]) -> bool {
+    matches!(
+        ChangeIntent::decode(content),
+        Err(DecodeError::BadValue { .. })
+    )
+}
+
 /// Completes a change that an earlier process began. After that, the history can be read.
 pub(crate) fn complete_interrupted_change(dirs: &DataDirectories) -> Result<(), RecoverError> {
     let path = intent_path(dirs);

@@ -318,6 +318,30 @@ pub(crate) fn is_mark_corrupt(fs: &dyn FileSystem, dir: &Path) -> Result<bool, I
     Ok(newest.is_none() && is_written)
 }
 
+/// Whether a slot has a higher version. Its checksum or the other slot must confirm that, because a
+/// flipped bit also changes the version.
+pub(crate) fn is_later_format(content: &[u8]) -> bool {
+    let later_version = |slot: &[u8]| {
+        let version = slot.strip_prefix(&MAGIC.to_be_bytes())?.first_chunk()?;
+        Some(i32::from_be_bytes(*version)).filter(|version| *version > VERSION)
+    };
+    let has_right_checksum = |slot: &[u8]| {
+        slot.split_at_checked(CHECKSUMMED_BYTES)
+            .is_some_and(|(head, rest)| {
+                let sum = extend_checksum(INITIAL_CHECKSUM, head);
+                rest.starts_with(&i64::from(sum).to_be_bytes())
+            })
+    };
+    let (first, second) = content.split_at(content.len().min(SECTOR_BYTES));
+    [(first, second), (second, first)]
+        .into_iter()
+        .any(|(slot, other)| {
+            later_version(slot).is_some_and(|version| {
+                has_right_checksum(slot) || later_version(other) == Some(version)
+            })
+        })
+}
+
 fn read_file(fs: &dyn FileSystem, dir: &Path) -> Result<(Option<MarkSlot>, bool), IoError> {
     let path = dir.join(names::FLUSHED_MARK_FILE);
     if !fs.exists(&path).context(IoOp::Exists, &path)? {

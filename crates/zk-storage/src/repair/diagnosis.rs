@@ -5,7 +5,6 @@
 use std::io;
 
 use rustix::io::Errno;
-use zk_proto::DecodeError;
 use zk_proto::quorum::HistoryStage;
 
 use crate::directories::DataDirectories;
@@ -79,11 +78,7 @@ pub(super) fn is_corruption(dirs: &DataDirectories, error: &RecoverError) -> Res
         // If the directories are the same, the configuration has lost its `dataLogDir`.
         RecoverError::NoLogs { .. } => dirs.log_dir != dirs.snap_dir,
         // The checksum matches, so a newer server has written this.
-        RecoverError::Undecodable { .. }
-        | RecoverError::UnreadableIntent {
-            source: DecodeError::BadValue { .. },
-            ..
-        } => false,
+        RecoverError::Undecodable { .. } => false,
         RecoverError::UnreadableIntent { .. } => true,
         RecoverError::Io(error) => is_media_error(error),
     };

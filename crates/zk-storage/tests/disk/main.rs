@@ -35,6 +35,7 @@ mod failure;
 mod golden;
 mod history;
 mod install;
+mod later_release;
 mod live_copies;
 mod lost_files;
 mod next_log;
