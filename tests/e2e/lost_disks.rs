@@ -55,7 +55,7 @@ fn a_lost_disk_and_a_member_that_is_behind_lose_no_write() {
         write_and_kill(&mut ensemble, &[2, 3], "/new");
         ensemble.wipe_data(2);
         ensemble.spawn_each(&[1, 2]);
-        wait_for_output(&ensemble, 1, "the data of server 2 is lost or corrupt");
+        wait_for_output(&ensemble, 1, "server 2 is new or has lost data");
         ensemble.spawn(3);
         assert_all_serve(&mut ensemble, "/new");
     }

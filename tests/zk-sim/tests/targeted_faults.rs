@@ -26,7 +26,7 @@ fn one_corrupt_member_recovers_and_more_recover_or_stop() {
             }
             TargetedOutcome::Stopped(reason) => {
                 assert!(case.corrupt_members > 1, "{case:?}");
-                assert!(reason.contains("is lost or corrupt"), "{case:?}");
+                assert!(reason.contains("has lost data"), "{case:?}");
                 *stopped += 1;
                 *reasons.entry(reason.clone()).or_default() += 1;
             }

@@ -49,8 +49,8 @@ pub enum HistoryConflict {
         /// The first epoch that only one of the histories can contain.
         epoch: u32,
     },
-    /// This server may have lost transactions that it acknowledged.
-    #[error("the data of server {0} is lost or corrupt")]
+    /// This server may have lost transactions that it acknowledged. A new member looks the same.
+    #[error("server {0} is new or has lost data, so it must first copy the data of a leader")]
     LostData(ServerId),
     /// This candidate would win the election, although it lacks committed transactions.
     #[error("server {0} lacks committed transactions")]
