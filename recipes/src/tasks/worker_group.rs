@@ -63,7 +63,12 @@ impl WorkerGroup {
             items,
             ..MemberRecord::default()
         };
-        let member_node = Arc::new(KeepAliveNode::start(spec, record.encode(), Ok(())));
+        let data = if has_kazoo_layout {
+            record.data.clone().into()
+        } else {
+            record.encode()
+        };
+        let member_node = Arc::new(KeepAliveNode::start(spec, data, Ok(())));
         let members =
             ZnodeCache::start(zk, directory, CacheScope::Children, CacheOptions::default());
 
