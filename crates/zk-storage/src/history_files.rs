@@ -110,7 +110,7 @@ pub(crate) fn is_later_format(content: &[u8]) -> bool {
     let Some((lines, _checksum)) = text.trim_end().rsplit_once('\n') else {
         return false;
     };
-    append_checksum(format!("{lines}\n")) == text && parse_tag(&text).is_none()
+    append_checksum(&format!("{lines}\n")) == text && parse_tag(&text).is_none()
 }
 
 fn format_tag(HistoryTag { id, stage, lineage }: &HistoryTag) -> String {
@@ -123,10 +123,10 @@ fn format_tag(HistoryTag { id, stage, lineage }: &HistoryTag) -> String {
         let previous = start.previous_zxid.0;
         text += &format!("{} {previous:x} {:016x}\n", start.epoch, start.nonce);
     }
-    append_checksum(text)
+    append_checksum(&text)
 }
 
-fn append_checksum(text: String) -> String {
+fn append_checksum(text: &str) -> String {
     let checksum = extend_checksum(INITIAL_CHECKSUM, text.as_bytes());
     format!("{text}{checksum:08x}\n")
 }
