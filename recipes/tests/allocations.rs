@@ -1,5 +1,4 @@
 //! The allocations of a free lock do not grow. The client runs on the test's thread.
-#![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::alloc::System;
 use std::cell::Cell;

@@ -47,7 +47,10 @@ async fn a_worker_claims_only_what_it_can_begin_and_lets_its_jobs_finish() {
     let (begun_sender, mut begun) = mpsc::unbounded_channel();
     let worker = queue.work(2, shutdown.clone(), |_| {
         begun_sender.send(()).unwrap();
-        async { Ok(MAY_END.acquire().await?.forget()) }
+        async {
+            MAY_END.acquire().await?.forget();
+            Ok(())
+        }
     });
     let stop = async {
         begun.recv().await;
