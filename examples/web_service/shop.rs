@@ -1,4 +1,4 @@
-//! What the service does: payments, their receipts, and a report.
+//! The work of the service: payments, their receipts, and a report.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! What a service with several instances, restarts and two versions expects of the recipes.
+//! Tests of the recipes with several instances, restarts and two versions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

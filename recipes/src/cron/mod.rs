@@ -72,7 +72,7 @@ impl CronOptions {
 ///
 /// - No scheduled time is completed twice, however the instances start and stop.
 /// - If an attempt fails or its instance dies, the run is repeated until a newer time is due.
-/// - Runs do not overlap. Of the times that were missed, the latest one is run.
+/// - Runs do not overlap. If several times were missed, only the latest one runs.
 /// - The ensemble's clock decides. The clocks of the instances may be wrong.
 ///
 /// It needs the permissions READ, WRITE and CREATE on its znode. Curator and kazoo have no such

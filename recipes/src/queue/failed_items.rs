@@ -1,4 +1,4 @@
-//! What the consumers of one queue value do after a failure.
+//! Remembers the items that have failed in the consumers of one queue value.
 //!
 //! - **The item waits.** The consumer keeps the claim for the item's pause, so the pause holds for
 //!   the whole fleet and needs no further write. Afterwards the item comes in a batch of its own,
