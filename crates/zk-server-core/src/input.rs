@@ -210,7 +210,7 @@ pub enum QuorumInput {
     },
     /// Another part of [`QuorumEffect::SendSnapshot`] or [`QuorumEffect::SendLog`] was written to
     /// the link.
-    SnapshotProgress(QuorumLink),
+    TransferProgress(QuorumLink),
     /// A link is closed. This input also follows [`QuorumEffect::Close`].
     Closed(QuorumLink),
     /// The epoch of [`QuorumEffect::PersistEpoch`] is on disk.

@@ -77,7 +77,7 @@ impl EnsembleLinks {
                 QuorumInput::Dialled { attempt, link }
             }
             QuorumEvent::DialFailed { attempt } => QuorumInput::DialFailed { attempt },
-            QuorumEvent::SnapshotProgress(link) => QuorumInput::SnapshotProgress(link),
+            QuorumEvent::TransferProgress(link) => QuorumInput::TransferProgress(link),
             QuorumEvent::Closed(link) => {
                 self.links.remove(&link);
                 QuorumInput::Closed(link)

@@ -109,7 +109,7 @@ pub(crate) enum QuorumEvent {
         snapshot: Option<SnapshotStream>,
     },
     /// Another part of a snapshot or of the log was written to a learner.
-    SnapshotProgress(QuorumLink),
+    TransferProgress(QuorumLink),
     /// The link has closed.
     Closed(QuorumLink),
 }
@@ -669,7 +669,7 @@ async fn write_chunks(
         socket.write_all(&chunk).await?;
         socket.flush().await?;
         outgoing.on_chunk_written(chunk.len());
-        send_to_loop(to_loop, QuorumEvent::SnapshotProgress(link)).await;
+        send_to_loop(to_loop, QuorumEvent::TransferProgress(link)).await;
     }
     match stream.producer.await {
         Ok(true) => Ok(()),

@@ -455,7 +455,7 @@ impl QuorumPeer {
                     }
                 }
             }
-            (QuorumInput::SnapshotProgress(link), MemberRole::Leading(leader)) => {
+            (QuorumInput::TransferProgress(link), MemberRole::Leading(leader)) => {
                 leader.on_snapshot_progress(ctx, link)
             }
             (
@@ -480,7 +480,7 @@ impl QuorumPeer {
             // These inputs belong to a role that this server has left.
             (
                 QuorumInput::LogRead { .. }
-                | QuorumInput::SnapshotProgress(_)
+                | QuorumInput::TransferProgress(_)
                 | QuorumInput::DialFailed { .. }
                 | QuorumInput::FromLeader { .. },
                 _,

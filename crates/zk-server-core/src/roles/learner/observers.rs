@@ -282,7 +282,7 @@ impl ServingPhase {
                     self.on_observer_packet(ctx, link, packet);
                 }
             }
-            QuorumInput::SnapshotProgress(link) => {
+            QuorumInput::TransferProgress(link) => {
                 if let Some(observer) = self.observer(link) {
                     observer.on_snapshot_progress(ctx.member, ctx.now);
                 }

@@ -299,7 +299,7 @@ fn a_leader_waits_for_a_learner_that_makes_progress_with_its_snapshot() {
         let (link, to, state) = ensemble.take_delayed_snapshot();
         for n in 0..10 {
             if takes {
-                ensemble.handle_quorum_input(leader, QuorumInput::SnapshotProgress(link));
+                ensemble.handle_quorum_input(leader, QuorumInput::TransferProgress(link));
             }
             ensemble.connect_and_create(leader, &format!("/n{n}"));
             ensemble.run_for(TICK * 5);
@@ -330,7 +330,7 @@ fn synchronized_followers_wait_for_a_learner_that_still_receives_a_snapshot() {
     let (link, to, state) = ensemble.take_delayed_snapshot();
     let (_, leader) = ensemble.links[&link];
     for _ in 0..5 {
-        ensemble.handle_quorum_input(leader, QuorumInput::SnapshotProgress(link));
+        ensemble.handle_quorum_input(leader, QuorumInput::TransferProgress(link));
         ensemble.run_for(TICK * 9);
         assert_eq!(ensemble.roles_left, []);
     }
