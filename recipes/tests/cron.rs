@@ -11,10 +11,11 @@ use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::{CancellationToken, Client};
+use zk_proto::Request;
 use zk_recipes::cron::{CronOptions, CronRun, CronStatus, RunResult};
 use zk_recipes::simulation::with_time_of_day;
 use zk_recipes::{CronJob, Error, JobError, Result, Schedule};
-use zk_testkit::{OpCode, TestServer};
+use zk_testkit::{Frame, FrameContent, OpCode, TestServer};
 
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
@@ -137,18 +138,19 @@ async fn wait_for_result(zk: &Client, result: RunResult) -> CronStatus {
     wait_for_status(zk, has_result).await
 }
 
+/// An instance watches the job while it waits for the next time. Its election sends other exists.
+fn watches_job(frame: &Frame) -> bool {
+    let FrameContent::Request { request, .. } = &frame.content else {
+        return false;
+    };
+    matches!(request, Request::Exists { path, watch: true } if path == PATH)
+}
+
 /// Starts an instance, and stops it when it waits for the next time.
 async fn start_and_stop(server: &TestServer, fleet: &Fleet) {
     let client = ProxiedClient::connect(server).await;
     let instance = fleet.start(&client.zk, "a", LONG_PERIOD);
-    or_timeout(client.proxy.wait_for_frame({
-        let mut has_written = false;
-        move |frame| {
-            has_written |= frame.is_request(OpCode::MULTI);
-            has_written && frame.is_request(OpCode::EXISTS)
-        }
-    }))
-    .await;
+    or_timeout(client.proxy.wait_for_frame(watches_job)).await;
     instance.stop().await;
     client.wait_for_replies().await;
 }
@@ -345,9 +347,7 @@ async fn a_job_in_the_future_warns_and_follows_its_reset() {
     let client = ProxiedClient::connect(&server).await;
     let log = record_warnings(async {
         let _instance = fleet.start(&client.zk, "a", SHORT_PERIOD);
-        while zk.get(PATH).await.unwrap().stat.mzxid <= zk.get(PATH).await.unwrap().stat.pzxid
-            || client.count_requests(OpCode::EXISTS) == 0
-        {}
+        client.proxy.wait_for_frame(watches_job).await;
         zk.set(PATH, "").await.unwrap();
         fleet.next().await;
     });
