@@ -75,9 +75,11 @@ impl RecoveryFiles {
         Ok(())
     }
 
-    /// Adds a log with at least `bytes` and no transaction after `last_zxid`.
+    /// Adds a log with at least `bytes` and no transaction after `last_zxid`. This replaces an
+    /// earlier entry, because a truncation also cuts the padding of a finished log.
     pub(crate) fn add_log(&self, path: PathBuf, bytes: u64, last_zxid: Zxid) {
         let mut files = self.lock();
+        files.logs.retain(|log| log.path != path);
         if files
             .snapshot
             .as_ref()

@@ -453,6 +453,19 @@ fn a_tail_is_removed_completely_or_not_at_all_without_the_snapshot_store() {
 }
 
 #[test]
+fn a_truncation_that_cuts_only_the_padding_of_a_log_is_no_change_by_another_process() {
+    let (disk, mut server) = StorageServer::on_empty_disk();
+    server.append([1, 2]);
+    server.recovered.log.roll().unwrap();
+    server.append([3, 4]);
+    drop(server);
+    let (mut worker, _snapshots) = start_worker(&disk);
+    let outcome = worker.perform_job(StorageJob::TruncateTail(Zxid(2)));
+    assert!(matches!(outcome, Ok(JobOutcome::TailTruncated(Ok(_)))));
+    worker.check_recovery_files().unwrap();
+}
+
+#[test]
 fn a_tail_is_not_cut_before_a_commit_or_at_an_unknown_transaction() {
     for target in [3, 9] {
         let disk = disk_with_tail();
