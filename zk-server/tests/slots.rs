@@ -361,3 +361,18 @@ async fn the_console_is_writable_only_on_loopback_unless_it_is_configured() {
         server.shutdown().await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn an_idle_connection_is_charged_the_figure_of_the_sizing_guide() {
+    let (_dir, server, _client) = start_with_session(enable_http).await;
+    let mut crowd = Vec::new();
+    for _ in 0..19 {
+        crowd.push(open_session(server.local_addr()).await);
+    }
+    let is_charged =
+        async |count: usize| read_metric(&server, "client_memory_bytes").await / (4 << 10) == count;
+    wait_until("all are charged", async || is_charged(20).await).await;
+    drop(crowd);
+    wait_until("the others are released", async || is_charged(1).await).await;
+    server.shutdown().await.unwrap();
+}

@@ -53,6 +53,8 @@ use crate::stats::{LatencyClass, to_millis};
 
 /// Size of a read, unless the rest of a long frame is expected.
 const READ_BUFFER_BYTES: usize = 16 * 1024;
+/// The resident memory of an idle connection without TLS: its task, its socket and its session.
+const CONNECTION_BYTES: usize = 4 << 10;
 /// The buffer of a long frame grows to at most 8 times its size, so it reaches 1 MiB in two steps.
 const RESERVED_PER_RECEIVED_BYTE: usize = 7;
 /// Number of bytes that a connection writes before other tasks run.
@@ -100,6 +102,7 @@ pub(crate) async fn serve(
             request,
             bytes,
         })) => {
+            handle.charge(CONNECTION_BYTES, &server.memory);
             let mut connection = ConnectionTask::new(stream, rest, &handle, &server);
             connection.serve(Box::new(request), bytes).await;
         }

@@ -29,8 +29,8 @@ use crate::security::{PortTls, accept_with, check_client_certificate};
 const FRAME_BYTES_MAX: usize = 4096;
 /// The most that rustls buffers during a handshake.
 const TLS_HANDSHAKE_BYTES: usize = 64 << 10;
-/// The usual size of the keys and buffers of a connection with TLS.
-const TLS_CONNECTION_BYTES: usize = 16 << 10;
+/// The resident memory that the keys and buffers of TLS add to a connection.
+const TLS_CONNECTION_BYTES: usize = 8 << 10;
 /// The first pause after an incomplete first message. The connection's number adds up to the same
 /// time again.
 const INITIAL_POLL_PAUSE: Duration = Duration::from_millis(10);
