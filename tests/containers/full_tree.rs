@@ -1,7 +1,10 @@
 //! No leak makes the kernel kill a server with 128 MiB, even in a burst, snapshot or freeze.
 
+use std::net::SocketAddr;
+
 use futures::future::{join_all, try_join_all};
 use zk_client::{Acl, Client, ErrorKind, Id, Perms, Txn};
+use zk_testkit::raw::{AsyncRawClient, exists, is_disconnect};
 
 use crate::common::{image_name, run_cleanup_command, run_command, wait_until};
 
@@ -83,12 +86,15 @@ impl SmallEnsemble {
         run_command("sh", &["-c", &command], "")
     }
 
-    async fn connect(&self, id: u8) -> Client {
+    fn address(&self, id: u8) -> SocketAddr {
         let format = "--format={{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
-        let address = self.docker(&["inspect", format], id, &[]);
-        Client::connect(address.trim())
-            .await
-            .expect("the server runs")
+        let ip = self.docker(&["inspect", format], id, &[]);
+        SocketAddr::new(ip.trim().parse().expect("the server runs"), 2181)
+    }
+
+    async fn connect(&self, id: u8) -> Client {
+        let address = self.address(id).to_string();
+        Client::connect(&address).await.expect("the server runs")
     }
 }
 
@@ -112,6 +118,16 @@ async fn leak_until_refused(zk: &Client, (leak, count): (Leak, usize), writer: u
         let paths = (0..count).map(|number| format!("/leak/{writer}-{round}-{number}"));
         if let Err(error) = paths.fold(zk.txn(), |txn, path| leak(zk, txn, path)).await {
             return assert_eq!(error.kind(), ErrorKind::QuotaExceeded, "{error}");
+        }
+    }
+}
+
+async fn leak_watches_until_disconnected(address: SocketAddr) {
+    let mut client = AsyncRawClient::connect(address).await.unwrap();
+    for number in 0_u32.. {
+        let path = format!("/{number:020000}");
+        if let Err(error) = client.call(exists(&path, true)).await {
+            return assert!(is_disconnect(&error), "{error}");
         }
     }
 }
@@ -248,7 +264,18 @@ async fn small_servers_survive_leaks_after_scattered_deletions() {
             chunk.iter().fold(zk.txn(), delete).await.unwrap();
         }
     }
+    // Only the reserve and the clients' share remain after these znodes.
+    let large_values: Leak = |_, txn, path| txn.create(path, vec![1; 10_000]);
+    leak_until_refused(&zk, (large_values, 10), leaks.len()).await;
+    leak_until_refused(&zk, LEAKS[4], leaks.len() + 1).await;
     for id in 1..=3 {
-        ensemble.connect(id).await;
+        let bystander = ensemble.connect(id).await;
+        leak_watches_until_disconnected(ensemble.address(id)).await;
+        let lock = bystander.create(format!("/lock-{id}"), "").ephemeral();
+        lock.await.unwrap();
+    }
+    for id in 1..=3 {
+        let state = ensemble.docker(&["inspect", "--format={{.State.Status}}"], id, &[]);
+        assert_eq!(state.trim(), "running");
     }
 }

@@ -26,6 +26,7 @@ use crate::net::ClientPorts;
 use crate::peers::PeerContext;
 use crate::security::Security;
 use crate::stats::ServerStats;
+use crate::storage::FromStorage;
 
 /// The initial trace mask: requests, packets, sessions and warnings (`ZooTrace`, 3.9.5).
 const INITIAL_TRACE_MASK: i64 = 306;
@@ -76,6 +77,8 @@ pub(crate) struct ServerContext {
     /// Sends messages to the loop that owns the core.
     pub(crate) core: mpsc::Sender<ToCore>,
     queries: mpsc::Sender<CoreQuery>,
+    /// Takes the progress of transfers and backups.
+    pub(crate) snapshot_progress: mpsc::UnboundedSender<FromStorage>,
 }
 
 impl ServerContext {
@@ -86,6 +89,7 @@ impl ServerContext {
         disk_monitor: Arc<DiskMonitor>,
         core: mpsc::Sender<ToCore>,
         queries: mpsc::Sender<CoreQuery>,
+        snapshot_progress: mpsc::UnboundedSender<FromStorage>,
     ) -> Self {
         let limits = &config.limits;
         let registry =
@@ -121,6 +125,7 @@ impl ServerContext {
             backup_abandoned: Mutex::default(),
             core,
             queries,
+            snapshot_progress,
         }
     }
 

@@ -87,6 +87,17 @@ impl From<Input> for FromStorage {
     }
 }
 
+/// Lets the reader of a view report its progress and its end to the loop. Its at most thousand
+/// reports use the queue of storage, because the loop reads that queue also while writes wait.
+pub(crate) fn reporting_source(
+    view: SnapshotView,
+    to_loop: &UnboundedSender<FromStorage>,
+) -> SnapshotViewSource {
+    let to_loop = to_loop.clone();
+    // A loop that has ended waits for nothing.
+    SnapshotViewSource::reporting(view, move |input| _ = to_loop.send(input.into()))
+}
+
 /// The loop's handle to the storage threads.
 #[derive(Debug)]
 pub(crate) struct StorageThread {
@@ -396,7 +407,7 @@ impl LogThread {
                 version: TxnDigest::VERSION,
                 tree_digest: view.tree.digest(),
             }),
-            source: &SnapshotViewSource(view),
+            source: &SnapshotViewSource::new(view),
         };
         Ok(self.worker.rescue(&snapshots, state, cause)?)
     }
@@ -720,7 +731,8 @@ impl SnapshotThread {
         let start = Instant::now();
         let zxid = view.zxid;
         let is_wanted = || !self.to_loop.is_closed();
-        let file = match write_snapshot(&mut self.snapshots, view, &is_wanted) {
+        let source = reporting_source(view, &self.to_loop);
+        let file = match write_snapshot(&mut self.snapshots, source, &is_wanted) {
             Err(SnapshotError::Cancelled) => return Ok(()),
             written => written.map_err(DataError::Snapshot)?,
         };

@@ -151,6 +151,7 @@ async fn mntr_has_all_series_of_apache() {
         "tree",
         "tree_limit",
         "tree_retained",
+        "memory_fragmentation",
     ] {
         assert!(more.remove(&*format!("{name}_bytes")));
     }

@@ -649,8 +649,11 @@ pub enum CloseReason {
 }
 
 /// The tree and the sessions after one transaction, as a snapshot contains them.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct SnapshotView {
+    /// Set if the view lasts while the tree changes. The core then counts the memory that the view
+    /// retains, until the caller reports its end with [`Input::SnapshotProgress`].
+    pub id: Option<crate::ViewId>,
     /// The last transaction in the state.
     pub zxid: Zxid,
     /// The open sessions, in order of their ids.

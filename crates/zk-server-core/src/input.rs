@@ -82,6 +82,33 @@ pub enum SaslOutcome {
     Failed,
 }
 
+/// The memory of the process at one moment, in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemorySample {
+    /// The resident memory. It includes fragmentation, which no estimate sees.
+    pub resident_bytes: usize,
+    /// The estimate for all clients, including [`retained_bytes`](crate::Core::retained_bytes).
+    pub client_bytes: usize,
+    /// The packets that wait for other servers.
+    pub queued_bytes: usize,
+}
+
+/// The number of a [view](crate::SnapshotView) whose memory the core counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ViewId(pub(crate) u64);
+
+/// How far the reader of a [view](crate::SnapshotView) has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ViewProgress {
+    /// The reader has passed this part of the znodes' memory.
+    Read {
+        /// The part, from 0 to 1,000.
+        per_mille: u16,
+    },
+    /// The reader has dropped the view, whether it has finished or not. This is its last report.
+    Dropped,
+}
+
 /// An event that the core has to handle.
 #[derive(Debug)]
 pub enum Input {
@@ -109,9 +136,16 @@ pub enum Input {
     Written(ConnId),
     /// Whether the writes of this server's clients have to wait for the audit log. Reads continue.
     AuditLogBehind(bool),
-    /// The resident memory of the process, in bytes, without the packets that wait for other
-    /// servers. It includes fragmentation, which the core cannot count.
-    ResidentBytes(u64),
+    /// A measurement of the process's memory. Without this input, the core trusts its estimates.
+    MemorySampled(MemorySample),
+    /// The reader of a view that has an [id](crate::SnapshotView::id) has advanced. Writes may wait
+    /// for this input, so pass it also while inputs are postponed.
+    SnapshotProgress {
+        /// The view.
+        view: ViewId,
+        /// The state of its reader.
+        progress: ViewProgress,
+    },
     /// The answer to [`QuorumEffect::ResolveHosts`]. Pass it also while inputs are postponed.
     HostsResolved(ResolvedHosts),
     /// The connection is closed. This input also follows [`Effect::Close`].

@@ -46,11 +46,11 @@ pub use effect::{
 pub use election::history_guard::HistoryConflict;
 pub use history::snapshot_schedule::RecoverySize;
 pub use input::{
-    ConnId, IncomingRequest, Input, InputTime, LearnerPort, PreparedAnswer, QuorumInput,
-    QuorumLink, ResolvedHosts, SaslOutcome,
+    ConnId, IncomingRequest, Input, InputTime, LearnerPort, MemorySample, PreparedAnswer,
+    QuorumInput, QuorumLink, ResolvedHosts, SaslOutcome, ViewId, ViewProgress,
 };
 pub use memory::plan::{MemoryPlan, MemoryShares};
-pub use prep::TreeLimit;
+pub use memory::tree_limit::TreeLimit;
 pub use roles::MemberSettings;
 pub use server_core::{Core, TreePermissions};
 pub use session::passwords::SessionPasswords;

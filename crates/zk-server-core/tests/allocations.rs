@@ -13,7 +13,9 @@ use zk_proto::{
     Xid,
 };
 use zk_server_core::tree::{LogReplay, TreeOptions};
-use zk_server_core::{ConnId, Core, CoreConfig, Effect, IncomingRequest, Input, InputTime};
+use zk_server_core::{
+    ConnId, Core, CoreConfig, Effect, IncomingRequest, Input, InputTime, ViewProgress,
+};
 
 #[global_allocator]
 static ALLOCATOR: Allocator<System> = Allocator::system();
@@ -271,12 +273,17 @@ fn the_estimate_of_a_snapshot_follows_the_memory_that_its_end_frees() {
     ];
     let mut server = MeasuredServer::with_znodes(1);
     for (shape, count, change) in shapes {
-        let view = server.0.begin_backup();
+        let view = server.0.begin_backup().unwrap();
+        let id = view.id.unwrap();
         server.call_each(0..count, 1, change);
         let allocated = ALLOCATED_BYTES.get();
         drop(view);
         let freed = allocated.wrapping_sub(ALLOCATED_BYTES.get());
         check_estimate(shape, server.0.snapshot_retained_bytes(), freed);
+        server.handle(Input::SnapshotProgress {
+            view: id,
+            progress: ViewProgress::Dropped,
+        });
     }
 }
 

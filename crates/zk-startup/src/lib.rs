@@ -16,6 +16,7 @@ mod kerberos;
 mod manuals;
 mod parallel_loader;
 mod snapshot;
+mod snapshot_progress;
 mod start;
 mod storage;
 mod tree_recovery;

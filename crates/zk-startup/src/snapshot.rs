@@ -3,9 +3,11 @@
 use std::cell::RefCell;
 use std::ops::ControlFlow;
 
-use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnDigest};
-use zk_server_core::SnapshotView;
+use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnDigest, Zxid};
+use zk_server_core::{Input, SnapshotView};
 use zk_storage::{SnapshotError, SnapshotFile, SnapshotSource, SnapshotStore, SnapshotTrailer};
+
+use crate::snapshot_progress::ProgressReporter;
 
 /// Writes a view of the core's state as a snapshot.
 ///
@@ -13,11 +15,10 @@ use zk_storage::{SnapshotError, SnapshotFile, SnapshotSource, SnapshotStore, Sna
 /// If the disk fails, or if the snapshot is no longer wanted.
 pub fn write_snapshot(
     snapshots: &mut SnapshotStore,
-    view: SnapshotView,
+    source: SnapshotViewSource,
     is_wanted: &dyn Fn() -> bool,
 ) -> Result<SnapshotFile, SnapshotError> {
-    let source = SnapshotViewSource(view);
-    let zxid = source.0.zxid;
+    let zxid = source.zxid();
     let digest = source.digest();
     let source = SingleUseSource(RefCell::new(Some(source)));
     snapshots.write(&source, zxid, Some(digest), is_wanted)
@@ -25,15 +26,42 @@ pub fn write_snapshot(
 
 /// Passes a view of the core's state to the writer of a snapshot.
 #[derive(Debug)]
-pub struct SnapshotViewSource(pub SnapshotView);
+pub struct SnapshotViewSource {
+    view: SnapshotView,
+    /// This field is dropped after the view, so the core continues only when the memory is free.
+    reporter: Option<ProgressReporter>,
+}
 
 impl SnapshotViewSource {
+    /// A source that reports nothing to the core.
+    #[must_use]
+    pub const fn new(view: SnapshotView) -> Self {
+        Self {
+            view,
+            reporter: None,
+        }
+    }
+
+    /// A source that passes each [`Input::SnapshotProgress`] of its view to `send`. The last one
+    /// follows when the source is dropped.
+    #[must_use]
+    pub fn reporting(view: SnapshotView, send: impl Fn(Input) + Send + Sync + 'static) -> Self {
+        let reporter = ProgressReporter::new(&view, Box::new(send));
+        Self { view, reporter }
+    }
+
+    /// The last transaction in the view.
+    #[must_use]
+    pub const fn zxid(&self) -> Zxid {
+        self.view.zxid
+    }
+
     /// The digest of the tree.
     #[must_use]
     pub const fn digest(&self) -> TxnDigest {
         TxnDigest {
             version: TxnDigest::VERSION,
-            tree_digest: self.0.tree.digest(),
+            tree_digest: self.view.tree.digest(),
         }
     }
 
@@ -43,8 +71,8 @@ impl SnapshotViewSource {
     /// The error of the sink.
     pub fn encode_file<E>(&self, sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let trailer = SnapshotTrailer {
-            digest: Some((self.0.zxid, self.digest())),
-            last_zxid: Some(self.0.zxid),
+            digest: Some((self.view.zxid, self.digest())),
+            last_zxid: Some(self.view.zxid),
         };
         zk_storage::encode_snapshot_file(self, trailer, sink)
     }
@@ -52,20 +80,24 @@ impl SnapshotViewSource {
 
 impl SnapshotSource for SnapshotViewSource {
     fn sessions(&self) -> Vec<SnapshotSession> {
-        self.0.sessions.clone()
+        self.view.sessions.clone()
     }
 
     fn visit_acls(&self, visit: &mut dyn FnMut(i64, &[Acl])) {
-        for (id, acl) in self.0.tree.acls() {
+        for (id, acl) in self.view.tree.acls() {
             visit(id, acl);
         }
     }
 
     fn visit_nodes(&self, visit: &mut dyn FnMut(SnapshotNode<'_>) -> ControlFlow<()>) {
-        let mut nodes = self.0.tree.nodes();
+        let mut nodes = self.view.tree.nodes();
+        let mut reported_bytes = 0;
         while let Some(node) = nodes.next_node() {
             if visit(node).is_break() {
                 return;
+            }
+            if let Some(reporter) = &self.reporter {
+                reporter.report_if_due(nodes.walked_bytes(), &mut reported_bytes);
             }
         }
     }

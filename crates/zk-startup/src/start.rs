@@ -26,7 +26,7 @@ use zk_storage::{
 use crate::backup::generate_cluster_id;
 use crate::config::{Config, Membership, MembershipFiles};
 use crate::tree_recovery::complete_state;
-use crate::{DataError, RecoveryObserver, ServerStorageHost, write_snapshot};
+use crate::{DataError, RecoveryObserver, ServerStorageHost, SnapshotViewSource, write_snapshot};
 
 /// Minimum time for which a member without a leader waits before it serves reads (`QuorumPeer.run`,
 /// 3.9.5).
@@ -236,7 +236,8 @@ impl<O: RecoveryObserver> LoadedServer<O> {
         let mut storage = self.storage;
         match self.report.from {
             RecoveredFrom::Empty | RecoveredFrom::UnexpectedlyEmpty => {
-                let file = write_snapshot(&mut storage.snapshots, core.snapshot_view(), &|| true)?;
+                let source = SnapshotViewSource::new(core.snapshot_view());
+                let file = write_snapshot(&mut storage.snapshots, source, &|| true)?;
                 debug!(path = %file.path.display(), "wrote the first snapshot");
             }
             // A snapshot of this tree would hide the loss from the next start.

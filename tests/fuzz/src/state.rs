@@ -146,7 +146,8 @@ impl TreeContents {
 #[must_use]
 pub fn snapshot_source(recovered: &RecoveredState) -> SnapshotViewSource {
     let session = |(&id, &timeout_ms)| SnapshotSession { id, timeout_ms };
-    SnapshotViewSource(SnapshotView {
+    SnapshotViewSource::new(SnapshotView {
+        id: None,
         zxid: recovered.last_zxid,
         sessions: recovered.sessions.iter().map(session).collect(),
         tree: recovered.tree.view(),

@@ -345,19 +345,17 @@ impl SimulationPlan {
         self
     }
 
-    /// Gives the servers of a quarter of the simulations tiny plans of different sizes. The checks
-    /// of recipes expect their writes to succeed, so their tree has no limit.
+    /// Gives the servers of a quarter of the simulations tiny plans of different sizes,
+    /// fragmentation and slow transfers. Recipes and incidents expect their writes to succeed, so
+    /// the tree does not always have a limit.
     pub(crate) fn with_short_memory(mut self) -> Self {
         let mut random = Random::new(self.seed ^ MEMORY_SEED_SALT);
         if !random.chance(250) {
             return self;
         }
-        // A simulated snapshot shows no progress, so a longer one would be a stalled disk. The
-        // faults still cause such snapshots.
-        self.disk.snapshot_time = self.disk.snapshot_time.min(self.tick / 16);
-        let has_apps = self.apps.count > 0;
+        let has_unlimited_tree = self.apps.count > 0 || random.chance(330);
         let mut draw_bytes = |min, max| narrow_to_u32(random.log_uniform(min, max)) as usize;
-        let draw_plan = |_| match has_apps {
+        let draw_plan = |_| match has_unlimited_tree {
             true => MemoryPlan {
                 tree_bytes: Some(usize::MAX),
                 ..MemoryPlan::new(draw_bytes(128 << 10, 512 << 10))
@@ -464,10 +462,19 @@ impl SimulationPlan {
         (timeout >= self.net.disconnect_timeout_min()).then_some(timeout)
     }
 
-    /// Whether some session timeouts are below [`TIMEOUT_TO_DELAY_RATIO`].
-    pub(crate) fn has_too_short_sessions(&self) -> bool {
-        let (ticks_min, _) = self.workload.session_timeout_ticks;
-        self.tick * narrow_to_u32(ticks_min) < self.net.jitter_mean * TIMEOUT_TO_DELAY_RATIO
+    /// Whether a session timeout is below [`TIMEOUT_TO_DELAY_RATIO`].
+    pub(crate) fn is_session_too_short(&self, timeout: Duration) -> bool {
+        timeout < self.net.jitter_mean * TIMEOUT_TO_DELAY_RATIO
+    }
+
+    pub(crate) const fn has_short_memory(&self) -> bool {
+        !self.memory_plans.is_empty()
+    }
+
+    /// Whether the servers may refuse a write because the tree is full.
+    pub(crate) fn has_tree_limit(&self) -> bool {
+        let mut plans = self.memory_plans.iter();
+        plans.any(|plan| plan.tree_bytes.is_none())
     }
 
     pub(crate) fn is_standalone(&self) -> bool {

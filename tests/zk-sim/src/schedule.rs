@@ -56,6 +56,12 @@ pub(crate) enum SimEvent {
     LogDone(ServerIndex, Incarnation),
     /// The log of a server has been idle for a while.
     LogIdle(ServerIndex, Incarnation),
+    /// A server has written this part of a snapshot, in thousandths. Each step takes this long.
+    SnapshotAdvances(ServerIndex, Incarnation, u16, Duration),
+    /// A leader sends the next part of a snapshot on a link.
+    TransferAdvances(ServerIndex, Incarnation, ConnNumber),
+    /// A learner checks whether the snapshot on this link has stalled.
+    ReceptionCheck(ServerIndex, Incarnation, ConnNumber),
     /// A server has written a snapshot.
     SnapshotDone(ServerIndex, Incarnation),
     /// A server starts, unless it has started or crashed in the meantime.

@@ -299,6 +299,21 @@ impl Simulation {
             SimEvent::LogIdle(no, incarnation) => {
                 self.dispatch_to_server(no, incarnation, event, SimServer::on_log_idle)
             }
+            SimEvent::SnapshotAdvances(no, incarnation, per_mille, step_time) => {
+                self.dispatch_to_server(no, incarnation, event, |server, ctx| {
+                    server.on_snapshot_advanced(ctx, per_mille, step_time);
+                });
+            }
+            SimEvent::TransferAdvances(no, incarnation, conn) => {
+                self.dispatch_to_server(no, incarnation, event, |server, ctx| {
+                    server.continue_transfer(ctx, conn);
+                });
+            }
+            SimEvent::ReceptionCheck(no, incarnation, conn) => {
+                self.dispatch_to_server(no, incarnation, event, |server, ctx| {
+                    server.close_stalled_reception(ctx, conn);
+                });
+            }
             SimEvent::SnapshotDone(no, incarnation) => {
                 self.dispatch_to_server(no, incarnation, event, SimServer::on_snapshot_done);
             }
@@ -670,7 +685,7 @@ impl Simulation {
         let plan = &self.ctx.plan;
         let changes_servers = |client: &SimClient| {
             are_some_gone
-                || plan.has_too_short_sessions()
+                || plan.is_session_too_short(client.session_timeout())
                 || plan.disconnect_timeout_divisor(client.index).is_some()
         };
         let is_served = |client: &SimClient| {

@@ -66,6 +66,8 @@ fn a_hundred_seeds_violate_nothing_and_cover_snapshot_transfers_and_lost_data() 
         CoveragePoint::ArbitraryFiles,
         CoveragePoint::UnexpectedlyEmpty,
         CoveragePoint::Backpressure,
+        CoveragePoint::Fragmentation,
+        CoveragePoint::SlowTransfer,
         CoveragePoint::SnapshotAwaited,
         CoveragePoint::TreeFull,
     ];

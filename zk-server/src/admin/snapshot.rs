@@ -36,6 +36,7 @@ use crate::config::AdminConfig;
 use crate::context::ServerContext;
 use crate::monitoring::disk::DiskMonitor;
 use crate::mutex::lock;
+use crate::storage::reporting_source;
 
 /// Chunks that wait for the client. Each has about 64 KiB, or one larger znode.
 const QUEUED_CHUNKS_MAX: usize = 4;
@@ -77,7 +78,7 @@ impl SnapshotChunks {
         let is_complete = Arc::clone(&chunks.is_complete);
         let server = Arc::clone(server);
         spawn_blocking(move || {
-            let zxid = source.0.zxid;
+            let zxid = source.zxid();
             match send_chunks(&server, &source, &sender) {
                 Ok(()) => {
                     is_complete.store(true, Release);
@@ -165,7 +166,7 @@ async fn stream_to_client(
     permit: OwnedSemaphorePermit,
 ) -> Result<Response, AdminError> {
     let source = begin_backup(server, caller).await?;
-    let zxid = source.0.zxid;
+    let zxid = source.zxid();
     let abandoned = lock(&server.backup_abandoned).clone();
     // The thread owns the permit, because it continues after the client has disconnected.
     let measured = spawn_blocking(move || (measure_file(&source, &abandoned), source, permit));
@@ -192,8 +193,10 @@ async fn begin_backup(
     caller: &Credentials,
 ) -> Result<SnapshotViewSource, AdminError> {
     *lock(&server.backup_abandoned) = CancellationToken::new();
-    let view = when_core_is_ready(server, caller, Core::begin_backup).await?;
-    Ok(SnapshotViewSource(view))
+    // The view gets its reporter in the loop, because the request may be cancelled meanwhile.
+    let to_loop = server.snapshot_progress.clone();
+    let begin = move |core: &mut Core| Some(reporting_source(core.begin_backup()?, &to_loop));
+    when_core_is_ready(server, caller, begin).await
 }
 
 /// The length of the snapshot file. This encodes the whole tree.
@@ -237,10 +240,11 @@ fn body_stream(
 async fn when_core_is_ready<T: Send + 'static>(
     server: &ServerContext,
     caller: &Credentials,
-    action: fn(&mut Core) -> Option<T>,
+    action: impl FnOnce(&mut Core) -> Option<T> + Clone + Send + 'static,
 ) -> Result<T, AdminError> {
     loop {
         let caller = caller.clone();
+        let action = action.clone();
         let attempt = server.update_core(move |core| {
             if !core.serves_committed_state() {
                 let text = "this server does not serve clients under a leader: use another member";

@@ -23,6 +23,7 @@ use crate::monitoring::quota_log::QuotaLog;
 use crate::mutex::lock;
 use crate::peers::{LinkTraffic, ToPeer};
 use crate::storage::StorageThread;
+use crate::storage::reporting_source;
 
 /// The effects of one iteration, collected by destination.
 pub(super) struct EffectDispatcher {
@@ -172,7 +173,8 @@ impl EffectDispatcher {
             QuorumEffect::Dial { to, port, attempt } => ensemble.dial(to, port, attempt),
             QuorumEffect::Send { link, packets } => ensemble.send(link, ToPeer::Packets(packets)),
             QuorumEffect::SendSnapshot { link, view } => {
-                ensemble.send(link, ToPeer::Snapshot(view));
+                let source = reporting_source(view, &self.server.snapshot_progress);
+                ensemble.send(link, ToPeer::Snapshot(source));
             }
             QuorumEffect::Close(link) => ensemble.close(link),
             QuorumEffect::AbandonTransfer(link) => ensemble.abandon_transfer(link),

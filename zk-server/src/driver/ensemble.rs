@@ -195,7 +195,8 @@ impl EnsembleLinks {
             warn!(
                 link = ?id,
                 "abandoning a learner's snapshot, because the memory is short; writes slow down \
-                 for a member's next attempt"
+                 for a voter's next attempt, but an observer may not join until the clients write \
+                 less"
             );
             link.outgoing.close();
         }

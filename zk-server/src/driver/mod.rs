@@ -34,7 +34,7 @@ use tokio::time::sleep;
 use tracing::{error, info, warn};
 use zk_proto::ServerId;
 use zk_proto::quorum::{ElectionMessage, ServerState};
-use zk_server_core::{Core, Input, InputTime, QuorumInput};
+use zk_server_core::{Core, Input, InputTime, MemorySample, QuorumInput};
 
 use crate::context::ServerContext;
 use crate::error::ServerError;
@@ -269,6 +269,15 @@ impl LoopState {
         }
     }
 
+    fn report_memory(&mut self, now: InputTime, resident_bytes: usize) {
+        let sample = MemorySample {
+            resident_bytes,
+            client_bytes: self.server.memory.used_bytes(),
+            queued_bytes: self.queued_bytes(),
+        };
+        self.handle_input(now, Input::MemorySampled(sample));
+    }
+
     fn queued_bytes(&self) -> usize {
         let ensemble = self.dispatcher.ensemble.as_ref();
         ensemble.map_or(0, EnsembleLinks::queued_bytes)
@@ -392,12 +401,10 @@ impl LoopState {
 
     /// Handles all deadlines that have passed. This includes the turn of the core's scheduler.
     fn on_tick(&mut self, now: InputTime) {
-        let sample = self
-            .resident_sampler
-            .sample_if_due(self.core.tree(), now.monotonic);
-        if let Some(bytes) = sample {
-            let bytes = bytes.saturating_sub(self.queued_bytes() as u64);
-            self.handle_input(now, Input::ResidentBytes(bytes));
+        let estimated_bytes = self.core.tree().memory_bytes() + self.charged_bytes as u64;
+        let sampler = &mut self.resident_sampler;
+        if let Some(resident_bytes) = sampler.sample_if_due(estimated_bytes, now.monotonic) {
+            self.report_memory(now, resident_bytes);
         }
         if self
             .core

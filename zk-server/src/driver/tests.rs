@@ -43,6 +43,7 @@ async fn standalone_driver(clock: ServerClock) -> ServerDriver {
             disk_monitor,
             to_core,
             to_queries,
+            to_loop,
         )),
         messages,
         queries,

@@ -120,8 +120,15 @@ impl ServerInstance {
             StorageThread::start(opened.storage, &config, &stats, &to_loop)?;
         let (to_core, messages) = mpsc::channel(MESSAGES_WAITING_MAX);
         let (to_queries, queries) = mpsc::channel(QUERIES_WAITING_MAX);
-        let mut server =
-            ServerContext::new(config, clock, stats, disk_monitor, to_core, to_queries);
+        let mut server = ServerContext::new(
+            config,
+            clock,
+            stats,
+            disk_monitor,
+            to_core,
+            to_queries,
+            to_loop,
+        );
         server.stop = environment.stop.child_token();
         server.status = environment.status.clone();
         (server.client_ports, server.security) = (client_ports, Arc::clone(security));

@@ -21,8 +21,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Reads the resident memory for the core.
 #[derive(Debug)]
 pub(crate) struct ResidentSampler {
-    /// A tree that has never had this size has fragmented too little memory to matter.
-    tree_bytes_min: u64,
+    /// A tree and watches that have never had this size have fragmented too little to matter.
+    estimated_bytes_min: u64,
     next_sample_at: Duration,
 }
 
@@ -31,18 +31,18 @@ impl ResidentSampler {
     pub(crate) fn new(plan: &MemoryPlan) -> Self {
         let process_bytes = memory_limit_bytes().filter(|&bytes| bytes == plan.memory_bytes as u64);
         Self {
-            tree_bytes_min: process_bytes.map_or(u64::MAX, |bytes| bytes / 16),
+            estimated_bytes_min: process_bytes.map_or(u64::MAX, |bytes| bytes / 16),
             next_sample_at: Duration::ZERO,
         }
     }
 
-    pub(crate) fn sample_if_due(&mut self, tree: &Tree, now: Duration) -> Option<u64> {
-        if tree.memory_bytes() < self.tree_bytes_min || now < self.next_sample_at {
+    pub(crate) fn sample_if_due(&mut self, estimated_bytes: u64, now: Duration) -> Option<usize> {
+        if estimated_bytes < self.estimated_bytes_min || now < self.next_sample_at {
             return None;
         }
-        self.tree_bytes_min = 0;
+        self.estimated_bytes_min = 0;
         self.next_sample_at = now + SAMPLE_INTERVAL;
-        resident_bytes()
+        resident_bytes()?.try_into().ok()
     }
 }
 

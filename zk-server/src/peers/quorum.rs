@@ -27,7 +27,7 @@ use zk_proto::quorum::{
     FromLeader, FromLearner, HistoryReport, Packet, missing_data_bytes, split_packet,
 };
 use zk_proto::{DecodeError, Record as _, ServerId};
-use zk_server_core::{LearnerPort, QuorumLink, SnapshotView};
+use zk_server_core::{LearnerPort, QuorumLink};
 use zk_startup::SnapshotViewSource;
 use zk_storage::send_snapshot;
 use zk_tls::MaybeTlsStream;
@@ -588,7 +588,7 @@ async fn write_queued_items(
                     packets.push_back(bytes);
                     continue;
                 }
-                ToPeer::Snapshot(view) => encode_snapshot(view),
+                ToPeer::Snapshot(source) => encode_snapshot(source),
                 ToPeer::Log(stream) => stream,
             };
             if let Err(error) = write_packets(outgoing, &mut packets, &mut socket).await {
@@ -642,12 +642,12 @@ fn drop_written_bytes(packets: &mut VecDeque<Bytes>, mut bytes: usize) {
 }
 
 /// Encodes a snapshot on another thread.
-fn encode_snapshot(view: SnapshotView) -> ChunkStream {
-    let zxid = view.zxid;
+fn encode_snapshot(source: SnapshotViewSource) -> ChunkStream {
+    let zxid = source.zxid();
     let (to_socket, chunks) = mpsc::channel(CHUNKS_WAITING_MAX);
     let producer = spawn_blocking(move || {
         // If the link breaks, encoding fails. The link's task then reports the reason.
-        let sent = send_snapshot(&SnapshotViewSource(view), &mut ChannelWriter(to_socket));
+        let sent = send_snapshot(&source, &mut ChannelWriter(to_socket));
         if let Ok(bytes) = sent {
             info!(%zxid, bytes, "sent a snapshot to a learner");
         }

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-use zk_server_core::SnapshotView;
+use zk_startup::SnapshotViewSource;
 
 use super::LinkTraffic;
 use crate::mutex::lock;
@@ -24,7 +24,7 @@ pub(crate) enum ToPeer {
     /// Complete packets.
     Packets(Bytes),
     /// The snapshot that follows a SNAP packet. It is encoded while it is sent.
-    Snapshot(SnapshotView),
+    Snapshot(SnapshotViewSource),
     /// Packets with transactions from the log. They are read while they are sent.
     Log(ChunkStream),
 }

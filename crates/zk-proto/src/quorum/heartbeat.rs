@@ -6,11 +6,12 @@
 //!         4  long  sent at, in µs
 //!        12  long  timeout, in µs
 //!        20  long  sent bytes
-//!        28  long  limit of the tree, in bytes
-//!        36  long  sync time, in µs
-//!        44  int   stance: 0 supports, 1 opposes, any other value cannot vote
-//!        48  bool  is lagging
-//!        49  bool  has a leader,  then [long leader]
+//!        28  long  planned limit of the tree, in bytes
+//!        36  long  reachable limit of the tree, in bytes
+//!        44  long  sync time, in µs
+//!        52  int   stance: 0 supports, 1 opposes, any other value cannot vote
+//!        56  bool  is lagging
+//!        57  bool  has a leader,  then [long leader]
 //!            bool  has an echo,   then [long sent at, long age], in µs
 //! ```
 
@@ -42,7 +43,9 @@ pub struct Heartbeat {
     /// The bytes that the sender has written to its link with the receiver on the quorum port.
     pub sent_bytes: u64,
     /// The sender's limit for the memory of its tree.
-    pub tree_bytes_max: u64,
+    pub planned_tree_bytes: u64,
+    /// The part of that limit that the sender can reach despite the fragmentation of its memory.
+    pub reachable_tree_bytes: u64,
     /// How long a recent sync of the sender's disk has taken. Zero if that is unknown.
     pub sync_time: Duration,
     /// Whether the sender wants another leader.
@@ -104,7 +107,8 @@ impl Heartbeat {
             sent_at: decode_duration(reader)?,
             timeout: decode_duration(reader)?,
             sent_bytes: reader.i64()?.cast_unsigned(),
-            tree_bytes_max: reader.i64()?.cast_unsigned(),
+            planned_tree_bytes: reader.i64()?.cast_unsigned(),
+            reachable_tree_bytes: reader.i64()?.cast_unsigned(),
             sync_time: decode_duration(reader)?,
             stance: match reader.i32()? {
                 0 => PreVoteStance::Supports,
@@ -132,7 +136,8 @@ impl Heartbeat {
         encode_duration(out, self.sent_at);
         encode_duration(out, self.timeout);
         out.put_long(self.sent_bytes.cast_signed());
-        out.put_long(self.tree_bytes_max.cast_signed());
+        out.put_long(self.planned_tree_bytes.cast_signed());
+        out.put_long(self.reachable_tree_bytes.cast_signed());
         encode_duration(out, self.sync_time);
         out.put_int(self.stance as i32);
         out.put_bool(self.is_lagging);
@@ -166,7 +171,8 @@ mod tests {
             sent_at: Duration::from_micros(1),
             timeout: Duration::from_millis(500),
             sent_bytes: 4,
-            tree_bytes_max: 8,
+            planned_tree_bytes: 8,
+            reachable_tree_bytes: 3,
             sync_time: Duration::from_micros(9),
             stance: PreVoteStance::Opposes,
             is_lagging: true,

@@ -31,6 +31,10 @@ impl RecentTxns {
         }
     }
 
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Adds a transaction that was applied.
     pub(crate) fn push(&mut self, zxid: Zxid, record: &Bytes) {
         if self.txns_max == 0 {

@@ -2,6 +2,12 @@
 //! (`docs/adr/0033-one-memory-plan.md`).
 
 pub(crate) mod allocation;
+mod fragmentation;
 pub(crate) mod plan;
-pub(crate) mod running_snapshots;
-pub(crate) mod unflushed_txns;
+mod running_snapshots;
+mod state;
+pub(crate) mod tree_limit;
+mod unflushed_txns;
+
+pub(crate) use running_snapshots::SnapshotPurpose;
+pub(crate) use state::MemoryState;

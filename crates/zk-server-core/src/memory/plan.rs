@@ -1,11 +1,13 @@
 //! Divides the memory of a server. The tree has a fixed limit. All other shares follow the memory
-//! that the tree does not use at the moment.
+//! that neither the tree nor fragmentation uses at the moment.
 //!
 //! ```text
 //! │ process │ tree ──► │ margin │ peers, disk, recent txns │ clients ──►    ◄── snapshots │
 //! ```
 //!
 //! This module does not know what uses the memory, or what happens at a limit.
+
+use super::tree_limit::limit_for_data;
 
 const MIB: usize = 1 << 20;
 
@@ -14,8 +16,10 @@ const PROCESS_BYTES: usize = 32 * MIB;
 /// The tree gets no part of this memory.
 const BASE_BYTES: usize = 64 * MIB;
 const TREE_TENTHS: usize = 7;
-/// The tree does not grow into the rest of the memory, whatever uses this part.
-const RESIDENT_PERCENT_MAX: u64 = 80;
+/// The process, its fragmentation and the data of the tree leave the rest to clients and buffers.
+const LASTING_PERCENT_MAX: usize = 80;
+/// The tree may have this fraction of the memory, however fragmented it is.
+const SMALLEST_TREE_DIVISOR: usize = 64;
 /// Larger buffers would only add latency.
 const PEER_BYTES_MAX: usize = 128 * MIB;
 const UNFLUSHED_BYTES_MAX: usize = 128 * MIB;
@@ -38,7 +42,7 @@ pub struct MemoryPlan {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryShares {
     plan: MemoryPlan,
-    /// The memory that neither the process nor the tree uses.
+    /// The memory that the process, the tree and fragmentation leave.
     free_bytes: usize,
 }
 
@@ -63,29 +67,34 @@ impl MemoryPlan {
         self.tree_bytes.unwrap_or(default) as u64
     }
 
-    /// The limit of a tree of `tree_bytes` in a process that uses `resident_bytes`. It is lower
-    /// than [`tree_bytes_max`](Self::tree_bytes_max) only if the tree could not reach that, as
-    /// after deletions that have left a few znodes on each page of the allocator.
-    pub(crate) fn reachable_tree_bytes(&self, tree_bytes: u64, resident_bytes: u64) -> u64 {
+    /// The limit that the tree can reach beside `fragmentation_bytes`. It is lower than
+    /// [`tree_bytes_max`](Self::tree_bytes_max) only if the memory would become short.
+    pub(crate) fn reachable_tree_bytes(&self, fragmentation_bytes: usize) -> u64 {
         if self.tree_bytes.is_some() {
             return self.tree_bytes_max();
         }
-        let resident_max = self.memory_bytes as u64 / 100 * RESIDENT_PERCENT_MAX;
-        let data_bytes = (tree_bytes + resident_max).saturating_sub(resident_bytes);
-        // Data fills nine tenths of a limit.
-        self.tree_bytes_max().min(data_bytes / 9 * 10)
+        let lasting_max = self.memory_bytes / 100 * LASTING_PERCENT_MAX;
+        let data_bytes = lasting_max
+            .saturating_sub(self.process_bytes() + fragmentation_bytes)
+            .max(self.memory_bytes / SMALLEST_TREE_DIVISOR);
+        self.tree_bytes_max().min(limit_for_data(data_bytes as u64))
     }
 
-    /// The shares beside a tree of this size.
+    /// The shares beside `used_bytes` of the tree and of fragmentation.
     #[must_use]
-    pub fn shares(&self, tree_bytes: u64) -> MemoryShares {
-        let tree_bytes = usize::try_from(tree_bytes).unwrap_or(usize::MAX);
-        let rest = self.memory_bytes - PROCESS_BYTES.min(self.memory_bytes / 4);
-        MemoryShares {
+    pub fn shares(&self, used_bytes: u64) -> MemoryShares {
+        let mut shares = MemoryShares {
             plan: *self,
-            // A server whose tree is too large must still serve the client that deletes znodes.
-            free_bytes: rest.saturating_sub(tree_bytes).max(self.memory_bytes / 8),
-        }
+            free_bytes: 0,
+        };
+        shares.set_used_bytes(used_bytes);
+        shares
+    }
+
+    /// The part of the memory that is not divided.
+    #[must_use]
+    pub fn process_bytes(&self) -> usize {
+        PROCESS_BYTES.min(self.memory_bytes / 4)
     }
 
     /// The shares beside a full tree, for buffers whose capacity is fixed at the start.
@@ -102,6 +111,19 @@ impl Default for MemoryPlan {
 }
 
 impl MemoryShares {
+    pub(crate) const fn plan(&self) -> &MemoryPlan {
+        &self.plan
+    }
+
+    pub(super) fn set_used_bytes(&mut self, used_bytes: u64) {
+        let used_bytes = usize::try_from(used_bytes).unwrap_or(usize::MAX);
+        let rest = self.plan.memory_bytes - self.plan.process_bytes();
+        // A server whose tree is too large must still serve the client that deletes znodes.
+        self.free_bytes = rest
+            .saturating_sub(used_bytes)
+            .max(self.plan.memory_bytes / 8);
+    }
+
     /// The packets that wait for another server. The queues of a leader share their packets.
     #[must_use]
     pub fn peer_bytes(&self) -> usize {
@@ -183,6 +205,19 @@ mod tests {
                     let sum = tree + (others + shares.client_bytes(snapshots)) as u64;
                     assert!(sum < plan.memory_bytes as u64, "{shares:?}");
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn fragmentation_lowers_the_limit_of_the_tree_only_if_the_memory_would_be_short() {
+        for plan in plans() {
+            let memory = plan.memory_bytes;
+            assert_eq!(plan.reachable_tree_bytes(memory / 8), plan.tree_bytes_max());
+            for fragmentation in [memory / 4, memory / 2] {
+                let used = plan.reachable_tree_bytes(fragmentation) + fragmentation as u64;
+                let rest = (memory - plan.process_bytes()) as u64 - used;
+                assert_eq!(plan.shares(used).free_bytes as u64, rest, "{plan:?}");
             }
         }
     }

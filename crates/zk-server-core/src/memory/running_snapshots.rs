@@ -8,7 +8,7 @@
 //! | local | It paces the writes |
 //! | backup | The server abandons it |
 //! | transfer | The server abandons it |
-//! | transfer to a member whose last one has failed | It paces the writes, unless it stalls |
+//! | transfer to a voter whose last one has failed | It paces the writes, unless it stalls |
 //!
 //! A snapshot that paces writes gets half of the share at once, and the other half in proportion to
 //! its progress. So writes slow down, instead of waiting until their clients time out.
@@ -19,8 +19,7 @@ use core::time::Duration;
 
 use zk_proto::ServerId;
 
-use crate::tree::ViewProgress;
-use crate::{Effect, LearnerStatus, QuorumEffect, QuorumLink};
+use crate::{Effect, LearnerStatus, QuorumEffect, QuorumLink, ViewId, ViewProgress};
 
 /// The reader of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,40 +28,42 @@ pub(crate) enum SnapshotPurpose {
     Backup,
     Transfer {
         link: QuorumLink,
-        /// `None` if the learner is not in the membership.
-        member: Option<ServerId>,
+        /// `None` if the learner is no voter. No quorum needs it, so it slows nobody.
+        voter: Option<ServerId>,
     },
 }
 
 /// Counters that only grow. A snapshot retains their growth since its beginning.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ChangeTotals {
+pub(super) struct ChangeTotals {
     /// See [`Tree::superseded_bytes`](crate::tree::Tree::superseded_bytes).
-    pub(crate) superseded_bytes: u64,
-    pub(crate) appended_bytes: u64,
+    pub(super) superseded_bytes: u64,
+    pub(super) appended_bytes: u64,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct RunningSnapshots {
+pub(super) struct RunningSnapshots {
     snapshots: Vec<RunningSnapshot>,
-    /// The members whose last transfer has not ended with their synchronization.
-    unsynced_members: BTreeSet<ServerId>,
+    view_count: u64,
+    /// The voters whose last transfer has not ended with their synchronization.
+    unsynced_voters: BTreeSet<ServerId>,
     /// The two parts of the retained memory.
     old_version_bytes: usize,
     queued_bytes: usize,
-    /// Set while writes wait for a snapshot.
-    waiting_since: Option<Duration>,
+    /// Whether writes wait for a snapshot.
+    is_awaited: bool,
 }
 
 #[derive(Debug)]
 struct RunningSnapshot {
+    view: ViewId,
     purpose: SnapshotPurpose,
     priority: SnapshotPriority,
-    progress: ViewProgress,
     start: ChangeTotals,
-    /// The last observed progress in thousandths, and the time of its last change.
-    per_mille: u64,
-    advanced_at: Duration,
+    /// The last report of the reader.
+    progress: ViewProgress,
+    /// Set while writes wait for this snapshot: since when it has not advanced.
+    stalled_since: Option<Duration>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,59 +75,71 @@ enum SnapshotPriority {
 }
 
 impl RunningSnapshots {
-    pub(crate) fn add(
-        &mut self,
-        purpose: SnapshotPurpose,
-        progress: ViewProgress,
-        start: ChangeTotals,
-        now: Duration,
-    ) {
+    pub(super) fn add(&mut self, purpose: SnapshotPurpose, start: ChangeTotals) -> ViewId {
         let paces_writes = match purpose {
             SnapshotPurpose::Local => true,
             SnapshotPurpose::Transfer {
-                member: Some(member),
-                ..
+                voter: Some(voter), ..
             } => {
-                let is_first_attempt = self.unsynced_members.insert(member);
+                let is_first_attempt = self.unsynced_voters.insert(voter);
                 !is_first_attempt
             }
-            SnapshotPurpose::Backup | SnapshotPurpose::Transfer { member: None, .. } => false,
+            SnapshotPurpose::Backup | SnapshotPurpose::Transfer { voter: None, .. } => false,
         };
+        self.view_count += 1;
+        let view = ViewId(self.view_count);
         self.snapshots.push(RunningSnapshot {
+            view,
             purpose,
             priority: match paces_writes {
                 true => SnapshotPriority::PacesWrites,
                 false => SnapshotPriority::YieldsToWrites,
             },
-            progress,
             start,
-            per_mille: 0,
-            advanced_at: now,
+            progress: ViewProgress::Read { per_mille: 0 },
+            stalled_since: None,
         });
+        view
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
+    /// Ignores the views of a tree that was replaced.
+    pub(super) fn on_progress(&mut self, view: ViewId, progress: ViewProgress) {
+        let mut snapshots = self.snapshots.iter_mut();
+        if let Some(snapshot) = snapshots.find(|snapshot| snapshot.view == view) {
+            snapshot.progress = progress;
+            snapshot.stalled_since = None;
+        }
+    }
+
+    pub(super) const fn is_empty(&self) -> bool {
         self.snapshots.is_empty()
     }
 
-    pub(crate) const fn retained_bytes(&self) -> usize {
+    pub(super) const fn retained_bytes(&self) -> usize {
         self.old_version_bytes.saturating_add(self.queued_bytes)
     }
 
     /// The retained memory without the transactions that wait for learners.
-    pub(crate) const fn old_version_bytes(&self) -> usize {
+    pub(super) const fn old_version_bytes(&self) -> usize {
         self.old_version_bytes
     }
 
-    /// Since when the tree must not change. `None` if it may.
-    pub(crate) const fn waiting_since(&self) -> Option<Duration> {
-        self.waiting_since
+    /// Whether the tree must not change.
+    pub(super) const fn is_awaited(&self) -> bool {
+        self.is_awaited
+    }
+
+    /// Since when writes wait for a local snapshot that does not advance.
+    pub(super) fn local_stalled_since(&self) -> Option<Duration> {
+        let mut snapshots = self.snapshots.iter();
+        let local = snapshots.find(|snapshot| snapshot.purpose == SnapshotPurpose::Local);
+        local?.stalled_since
     }
 
     /// Forgets the snapshots that retain nothing any more.
-    pub(crate) fn remove_finished(&mut self, learners: &[LearnerStatus]) {
+    pub(super) fn remove_finished(&mut self, learners: &[LearnerStatus]) {
         for learner in learners.iter().filter(|learner| learner.is_synced) {
-            self.unsynced_members.remove(&learner.server);
+            self.unsynced_voters.remove(&learner.server);
         }
         let is_syncing = |link| {
             let mut learners = learners.iter();
@@ -134,12 +147,12 @@ impl RunningSnapshots {
         };
         self.snapshots.retain(|snapshot| match snapshot.purpose {
             SnapshotPurpose::Transfer { link, .. } if is_syncing(link) => true,
-            _ => snapshot.progress.has_reader(),
+            _ => snapshot.progress != ViewProgress::Dropped,
         });
     }
 
     /// Decides whether writes wait, and abandons the snapshots for which they must not wait.
-    pub(crate) fn enforce_limit(
+    pub(super) fn enforce_limit(
         &mut self,
         totals: ChangeTotals,
         bytes_max: usize,
@@ -149,26 +162,29 @@ impl RunningSnapshots {
     ) {
         self.count_retained_bytes(totals);
         let is_short = self.retained_bytes() > bytes_max;
-        let mut must_wait = false;
+        self.is_awaited = false;
         for snapshot in &mut self.snapshots {
-            snapshot.observe_progress(now);
             if !is_short && !snapshot.is_behind_writes(totals, bytes_max) {
+                snapshot.stalled_since = None;
                 continue;
             }
-            must_wait = true;
-            let stalled_since = snapshot.advanced_at.max(self.waiting_since.unwrap_or(now));
+            self.is_awaited = true;
+            let stalled_since = *snapshot.stalled_since.get_or_insert(now);
             let has_stalled = now.saturating_sub(stalled_since) >= stall_max;
             if snapshot.priority == SnapshotPriority::YieldsToWrites || has_stalled {
                 effects.extend(snapshot.abandon());
             }
         }
-        self.waiting_since = must_wait.then(|| self.waiting_since.unwrap_or(now));
     }
 
     /// Forgets the snapshots of a tree that is replaced. Storage finishes a local snapshot before
     /// it loads the next tree, but the others would retain the whole old one.
-    pub(crate) fn on_tree_taken(&mut self, has_room_for_both: bool, effects: &mut Vec<Effect>) {
-        for mut snapshot in core::mem::take(self).snapshots {
+    pub(super) fn on_tree_taken(&mut self, has_room_for_both: bool, effects: &mut Vec<Effect>) {
+        let empty = Self {
+            view_count: self.view_count,
+            ..Self::default()
+        };
+        for mut snapshot in core::mem::replace(self, empty).snapshots {
             if !has_room_for_both {
                 effects.extend(snapshot.abandon());
             }
@@ -189,10 +205,10 @@ impl RunningSnapshots {
 }
 
 impl RunningSnapshot {
-    fn old_version_bytes(&self, totals: ChangeTotals) -> u64 {
-        match self.progress.has_reader() {
-            true => totals.superseded_bytes - self.start.superseded_bytes,
-            false => 0,
+    const fn old_version_bytes(&self, totals: ChangeTotals) -> u64 {
+        match self.progress {
+            ViewProgress::Read { .. } => totals.superseded_bytes - self.start.superseded_bytes,
+            ViewProgress::Dropped => 0,
         }
     }
 
@@ -203,18 +219,15 @@ impl RunningSnapshot {
         }
     }
 
-    fn observe_progress(&mut self, now: Duration) {
-        let per_mille = self.progress.per_mille();
-        if per_mille != self.per_mille {
-            self.per_mille = per_mille;
-            self.advanced_at = now;
-        }
-    }
-
     /// Whether the writes have used more of the share than the progress has released.
     fn is_behind_writes(&self, totals: ChangeTotals, bytes_max: usize) -> bool {
         let half = bytes_max as u64 / 2;
-        let released = half + half.saturating_mul(self.per_mille) / 1_000;
+        let released = match self.progress {
+            ViewProgress::Read { per_mille } => {
+                half + half.saturating_mul(per_mille.into()) / 1_000
+            }
+            ViewProgress::Dropped => 2 * half,
+        };
         self.priority == SnapshotPriority::PacesWrites
             && self.old_version_bytes(totals) + self.queued_bytes(totals) > released
     }
@@ -237,48 +250,45 @@ impl RunningSnapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tree::{Tree, TreeOptions};
 
     const LINK: QuorumLink = QuorumLink(1);
-    const MEMBER: ServerId = ServerId(2);
+    const VOTER: ServerId = ServerId(2);
 
     /// Lets a transfer exceed its share without progress. Returns after how many seconds it ends.
-    fn overload_transfer(
-        snapshots: &mut RunningSnapshots,
-        member: Option<ServerId>,
-    ) -> Option<u64> {
+    fn overload_transfer(snapshots: &mut RunningSnapshots, voter: Option<ServerId>) -> Option<u64> {
         let totals = |appended_bytes| ChangeTotals {
             superseded_bytes: 0,
             appended_bytes,
         };
-        let view = Tree::new(TreeOptions::default()).view();
-        let purpose = SnapshotPurpose::Transfer { link: LINK, member };
+        let purpose = SnapshotPurpose::Transfer { link: LINK, voter };
         let mut effects = Vec::new();
         let stall_max = Duration::from_secs(2);
-        snapshots.remove_finished(&[]);
-        snapshots.add(purpose, view.progress(), totals(0), Duration::ZERO);
+        let view = snapshots.add(purpose, totals(0));
         snapshots.enforce_limit(totals(50), 100, stall_max, Duration::ZERO, &mut effects);
-        assert!(effects.is_empty() && snapshots.waiting_since().is_none());
-        (0..10).find(|&second| {
+        assert!(effects.is_empty() && !snapshots.is_awaited());
+        let seconds = (0..10).find(|&second| {
             let now = Duration::from_secs(second);
             snapshots.enforce_limit(totals(101), 100, stall_max, now, &mut effects);
-            assert!(snapshots.waiting_since().is_some());
+            assert!(snapshots.is_awaited() && snapshots.local_stalled_since().is_none());
             !effects.is_empty()
-        })
+        });
+        snapshots.on_progress(view, ViewProgress::Dropped);
+        snapshots.remove_finished(&[]);
+        seconds
     }
 
     #[test]
-    fn writes_wait_only_for_the_repeated_transfer_to_a_member() {
+    fn writes_wait_only_for_the_repeated_transfer_to_a_voter() {
         let mut snapshots = RunningSnapshots::default();
-        for (member, seconds) in [(None, 0), (None, 0), (Some(MEMBER), 0), (Some(MEMBER), 2)] {
-            assert_eq!(overload_transfer(&mut snapshots, member), Some(seconds));
+        for (voter, seconds) in [(None, 0), (None, 0), (Some(VOTER), 0), (Some(VOTER), 2)] {
+            assert_eq!(overload_transfer(&mut snapshots, voter), Some(seconds));
         }
         snapshots.remove_finished(&[LearnerStatus {
-            server: MEMBER,
+            server: VOTER,
             link: LINK,
             is_observer: false,
             is_synced: true,
         }]);
-        assert_eq!(overload_transfer(&mut snapshots, Some(MEMBER)), Some(0));
+        assert_eq!(overload_transfer(&mut snapshots, Some(VOTER)), Some(0));
     }
 }

@@ -5,7 +5,7 @@ use alloc::collections::VecDeque;
 use zk_proto::Zxid;
 
 #[derive(Debug, Default)]
-pub(crate) struct UnflushedTxns {
+pub(super) struct UnflushedTxns {
     /// Each transaction, with `appended_bytes` after it.
     txns: VecDeque<(Zxid, u64)>,
     appended_bytes: u64,
@@ -13,24 +13,24 @@ pub(crate) struct UnflushedTxns {
 }
 
 impl UnflushedTxns {
-    pub(crate) fn on_append(&mut self, zxid: Zxid, bytes: usize) {
+    pub(super) fn on_append(&mut self, zxid: Zxid, bytes: usize) {
         self.appended_bytes += bytes as u64;
         self.txns.push_back((zxid, self.appended_bytes));
     }
 
-    pub(crate) fn on_flushed(&mut self, flushed: Zxid) {
+    pub(super) fn on_flushed(&mut self, flushed: Zxid) {
         let count = self.txns.partition_point(|&(zxid, _)| zxid <= flushed);
         if let Some((_, bytes)) = self.txns.drain(..count).next_back() {
             self.flushed_bytes = bytes;
         }
     }
 
-    pub(crate) fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         usize::try_from(self.appended_bytes - self.flushed_bytes).unwrap_or(usize::MAX)
     }
 
     /// The bytes of all transactions since the start.
-    pub(crate) const fn appended_bytes(&self) -> u64 {
+    pub(super) const fn appended_bytes(&self) -> u64 {
         self.appended_bytes
     }
 }

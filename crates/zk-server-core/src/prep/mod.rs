@@ -32,6 +32,7 @@ use zk_proto::{
 };
 
 use crate::auth::{AccessPolicy, AuthError, Identities};
+use crate::memory::MemoryState;
 use crate::scheduler::chunk_steps;
 use crate::scheduler::cost::{ITEM_STEPS, encoded_bytes};
 use crate::tree::{CONFIG_PATH, QuotaNode, SharedAcl, Tree, size};
@@ -43,7 +44,6 @@ use multi::PartialMulti;
 use outstanding_changes::{OutstandingChanges, PendingNode};
 use quotas::OutstandingQuotas;
 use search_budget::SearchBudget;
-pub use tree_growth::TreeLimit;
 use tree_growth::{GrowthKind, TreeGrowth};
 
 /// Znodes that clients cannot delete.
@@ -89,7 +89,7 @@ pub(crate) struct PreparedTxn {
 /// A request's client, and the state against which the request is checked.
 pub(crate) struct WriteContext<'a> {
     pub(crate) tree: &'a Tree,
-    pub(crate) tree_limit: &'a TreeLimit,
+    pub(crate) memory: &'a MemoryState,
     pub(crate) policy: &'a AccessPolicy,
     pub(crate) counters: &'a mut CoreCounters,
     /// Receives the effects that report an exceeded quota or limit.
@@ -228,7 +228,7 @@ impl PrepProcessor {
         mut result: Result<(OpCode, Txn), ErrorCode>,
     ) -> PreparedTxn {
         if self.growth.is_growing() && result.is_ok() && !self.has_room(context) {
-            result = Err(context.reject_over_limit(Limit::TreeBytes(*context.tree_limit)));
+            result = Err(context.reject_over_limit(Limit::TreeBytes(context.memory.tree_limit())));
         }
         if result.is_err() {
             self.roll_back();
@@ -247,8 +247,11 @@ impl PrepProcessor {
                 self.outstanding.ephemeral_path_bytes(tree, session),
             )
         };
-        self.growth
-            .fits(tree.memory_bytes(), context.tree_limit.bytes, ephemerals)
+        self.growth.fits(
+            tree.memory_bytes(),
+            context.memory.tree_limit().bytes,
+            ephemerals,
+        )
     }
 
     /// Makes an error transaction for a request that is refused without further checks.

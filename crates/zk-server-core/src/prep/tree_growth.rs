@@ -15,41 +15,11 @@
 //! for other sessions (dynamic thresholds: Choudhury and Hahne, 1998).
 
 use alloc::collections::VecDeque;
-use core::fmt;
 
-use zk_proto::{EphemeralOwner, ServerId, Zxid};
+use zk_proto::{EphemeralOwner, Zxid};
 
 /// One session may use this fraction of the free reserve.
 const RESERVE_SHARES: u64 = 32;
-
-/// A limit for the [memory of the tree](crate::tree::Tree::memory_bytes), and its origin.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TreeLimit {
-    /// The limit, including the reserve.
-    pub bytes: u64,
-    /// The follower that sets the limit. `None` if this server does.
-    pub follower: Option<ServerId>,
-}
-
-impl TreeLimit {
-    /// A limit that this server sets.
-    pub(crate) const fn own(bytes: u64) -> Self {
-        Self {
-            bytes,
-            follower: None,
-        }
-    }
-}
-
-impl fmt::Display for TreeLimit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "limits.treeBytes, {} MiB on ", self.bytes >> 20)?;
-        match self.follower {
-            Some(follower) => write!(f, "server {follower}"),
-            None => f.write_str("this server"),
-        }
-    }
-}
 
 /// A row of the table. The last kind among the changes of a request counts.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

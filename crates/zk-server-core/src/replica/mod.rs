@@ -53,8 +53,7 @@ use crate::history::AppliedHistory;
 use crate::history::recent_txns::RecentTxns;
 use crate::history::snapshot_schedule::{SnapshotSchedule, TreeSize};
 use crate::history::voter_rank::VoterRank;
-use crate::memory::running_snapshots::{ChangeTotals, RunningSnapshots, SnapshotPurpose};
-use crate::memory::unflushed_txns::UnflushedTxns;
+use crate::memory::{MemoryState, SnapshotPurpose};
 use crate::replica::watch_table::WatchTable;
 use crate::scheduler::Scheduler;
 use crate::scheduler::write_window::WriteWindow;
@@ -66,7 +65,7 @@ use crate::tree::{FuzzyRange, LogTail, RecoveredState, Tree};
 use crate::util::retained_bytes::RetainedBytesTotal;
 use crate::{
     ClientLoad, CloseReason, CoreConfig, CoreCounters, DisconnectCause, Effect, InputTime,
-    MemoryShares, SnapshotView, TreeLimit,
+    SnapshotView,
 };
 use connections::ConnectionTable;
 
@@ -84,13 +83,7 @@ pub(crate) struct Replica {
     pub(crate) config: CoreConfig,
     pub(crate) policy: AccessPolicy,
     pub(crate) tree: Tree,
-    /// The limit of this server alone.
-    pub(crate) tree_bytes_max: u64,
-    /// The limit for writes, which a follower can lower.
-    pub(crate) tree_limit: TreeLimit,
-    pub(crate) memory_shares: MemoryShares,
-    pub(crate) snapshots: RunningSnapshots,
-    pub(crate) unflushed: UnflushedTxns,
+    pub(crate) memory: MemoryState,
     pub(crate) tail: LogTail,
     /// False while storage changes the history. `tree` is then a [placeholder](Tree::take).
     pub(crate) has_tree: bool,
@@ -145,11 +138,7 @@ impl Replica {
         let recent = RecentTxns::new(recent_txns, config.memory.smallest_shares().recent_bytes());
         Self {
             fuzzy_range,
-            tree_bytes_max: config.memory.tree_bytes_max(),
-            tree_limit: TreeLimit::own(config.memory.tree_bytes_max()),
-            memory_shares: config.memory.shares(tree.memory_bytes()),
-            snapshots: RunningSnapshots::default(),
-            unflushed: UnflushedTxns::default(),
+            memory: MemoryState::new(&config.memory, &tree),
             policy: AccessPolicy::new(&config),
             session_ids: SessionIdGenerator::new(
                 config.server_id,
@@ -187,8 +176,7 @@ impl Replica {
         assert!(self.has_tree, "storage already has the tree");
         self.disconnect_clients(DisconnectCause::SnapshotNeeded);
         self.has_tree = false;
-        let has_room = self.tree.memory_bytes() <= self.memory_shares.snapshot_bytes(0) as u64;
-        self.snapshots.on_tree_taken(has_room, &mut self.effects);
+        self.memory.on_tree_taken(&self.tree, &mut self.effects);
         Box::new(self.tree.take())
     }
 
@@ -222,7 +210,7 @@ impl Replica {
     /// Appends a transaction to the log.
     pub(crate) fn append_to_log(&mut self, zxid: Zxid, record: Bytes) {
         self.snapshot_schedule.on_append(&record);
-        self.unflushed.on_append(zxid, record.len());
+        self.memory.on_append(zxid, record.len());
         self.effects.push(Effect::Append { zxid, record });
     }
 
@@ -266,6 +254,7 @@ impl Replica {
     pub(crate) fn snapshot_view(&self) -> SnapshotView {
         assert!(self.has_tree, "a placeholder must never become a snapshot");
         SnapshotView {
+            id: None,
             zxid: self.tree.last_zxid(),
             sessions: self.sessions.snapshot_sessions(),
             tree: self.tree.view(),
@@ -274,24 +263,10 @@ impl Replica {
 
     /// Returns a view, and counts the memory that it retains until its reader drops it.
     pub(crate) fn begin_view(&mut self, purpose: SnapshotPurpose) -> SnapshotView {
-        let view = self.snapshot_view();
+        let mut view = self.snapshot_view();
         self.tree.on_view_taken();
-        let totals = self.change_totals();
-        self.snapshots
-            .add(purpose, view.tree.progress(), totals, self.scheduler.now());
+        view.id = Some(self.memory.begin_snapshot(purpose, &self.tree));
         view
-    }
-
-    pub(crate) const fn change_totals(&self) -> ChangeTotals {
-        ChangeTotals {
-            superseded_bytes: self.tree.superseded_bytes(),
-            appended_bytes: self.unflushed.appended_bytes(),
-        }
-    }
-
-    /// Whether the role must apply no transaction, because snapshots retain too much memory.
-    pub(crate) const fn is_awaiting_snapshot(&self) -> bool {
-        self.snapshots.waiting_since().is_some()
     }
 
     /// The steps of all work so far.

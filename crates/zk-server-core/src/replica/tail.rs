@@ -15,7 +15,7 @@ impl Replica {
     pub(crate) fn push_to_tail(&mut self, txn: UnappliedTxn) {
         self.tail.push(txn);
         while self.conns.is_empty()
-            && let Some(oldest) = self.tail.pop_excess(self.memory_shares.tail_bytes())
+            && let Some(oldest) = self.tail.pop_excess(self.memory.shares().tail_bytes())
         {
             if self.is_awaiting_leader() {
                 self.forget_clients();

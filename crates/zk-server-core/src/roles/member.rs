@@ -717,7 +717,7 @@ impl QuorumPeer {
             self.on_older_leader(replica, seen, now);
         }
         // A stalled log keeps a server out of the election, but a stalled snapshot does not.
-        if reason == LeaveReason::DiskStalled && replica.is_awaiting_snapshot() {
+        if reason == LeaveReason::DiskStalled && replica.memory.is_awaiting_snapshot() {
             self.election.exclude_self(now.monotonic);
         }
         let is_leader_useless = matches!(

@@ -34,7 +34,7 @@ impl StandaloneRole {
     /// transaction is being prepared in chunks, or while a snapshot lacks memory. Then a later tick
     /// continues.
     fn apply_chunk(&mut self, replica: &mut Replica, now: InputTime) {
-        if self.sequencer.has_long_txn() || replica.is_awaiting_snapshot() {
+        if self.sequencer.has_long_txn() || replica.memory.is_awaiting_snapshot() {
             return;
         }
         self.sequencer

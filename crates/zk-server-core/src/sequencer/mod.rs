@@ -419,7 +419,7 @@ impl TxnSequencer {
         };
         let mut context = WriteContext {
             tree: &replica.tree,
-            tree_limit: &replica.tree_limit,
+            memory: &replica.memory,
             policy: &replica.policy,
             counters: &mut replica.counters,
             effects: &mut replica.effects,

@@ -63,7 +63,7 @@ impl<'a> Requester<'a> {
         };
         WriteContext {
             tree: &replica.tree,
-            tree_limit: &replica.tree_limit,
+            memory: &replica.memory,
             policy: &replica.policy,
             counters: &mut replica.counters,
             effects: &mut replica.effects,

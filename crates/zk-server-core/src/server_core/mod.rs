@@ -123,9 +123,12 @@ impl Core {
                 }
             }
             Input::AuditLogBehind(is_behind) => self.is_audit_log_behind = is_behind,
-            Input::ResidentBytes(bytes) => self.on_resident_bytes(bytes),
+            Input::MemorySampled(sample) => self.on_memory_sampled(now, sample),
+            Input::SnapshotProgress { view, progress } => {
+                replica.memory.on_snapshot_progress(view, progress);
+            }
             Input::Flushed { zxid } => {
-                replica.unflushed.on_flushed(zxid);
+                replica.memory.on_flushed(zxid);
                 self.dispatch_or_postpone(now, input);
             }
             Input::HostsResolved(hosts) => {
@@ -169,7 +172,8 @@ impl Core {
             Input::Requests { .. }
             | Input::Written(_)
             | Input::AuditLogBehind(_)
-            | Input::ResidentBytes(_)
+            | Input::MemorySampled(_)
+            | Input::SnapshotProgress { .. }
             | Input::HostsResolved(_)
             | Input::Heartbeat { .. } => {
                 unreachable!("these inputs never wait")
@@ -250,8 +254,7 @@ impl Core {
         let clients = self
             .member()
             .map(|member| member.next_client_check_at(&self.replica));
-        let deadlines = [role, turn, heartbeat, clients, self.next_progress_check()];
-        deadlines.into_iter().flatten().min()
+        [role, turn, heartbeat, clients].into_iter().flatten().min()
     }
 
     fn role_deadline(&self) -> Option<Duration> {

@@ -29,7 +29,7 @@ impl Core {
     /// The limit that this server applies as the leader. A learner returns its own limit.
     #[must_use]
     pub const fn tree_limit(&self) -> TreeLimit {
-        self.replica.tree_limit
+        self.replica.memory.tree_limit()
     }
 
     /// Whether the server has its tree. A learner gives it to storage before a new load, and

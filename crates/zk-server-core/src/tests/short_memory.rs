@@ -6,7 +6,7 @@ use zk_proto::ErrorCode;
 
 use super::standalone::{StandaloneClient, StandaloneHarness, configured_harness};
 use super::*;
-use crate::{Effect, Input, MemoryPlan, SnapshotView};
+use crate::{Effect, Input, MemoryPlan, MemorySample, SnapshotView, ViewProgress};
 
 /// The znodes fill the tree of this plan.
 const SHORT_MEMORY_BYTES: usize = 1 << 20;
@@ -21,8 +21,7 @@ fn harness_with_znodes(memory_bytes: usize) -> (StandaloneHarness, StandaloneCli
     let (mut harness, client) =
         configured_harness(|config| config.memory = MemoryPlan::new(memory_bytes));
     for number in 0..ZNODE_COUNT {
-        let request = create_with_data_request(&format!("/{number}"), &"x".repeat(1_000));
-        harness.call_ok(&client, request);
+        harness.call_ok(&client, create_data(&format!("/{number}")));
     }
     (harness, client)
 }
@@ -33,6 +32,26 @@ fn begin_snapshot(harness: &mut StandaloneHarness) -> SnapshotView {
         Some(Effect::Snapshot(view)) => view,
         other => panic!("expected a snapshot, got {other:?}"),
     }
+}
+
+fn report(harness: &mut StandaloneHarness, view: &SnapshotView, progress: ViewProgress) {
+    let view = view.id.unwrap();
+    harness.handle_input(Input::SnapshotProgress { view, progress });
+}
+
+/// Reports a process that has `other_bytes` beside its tree. Clients use `client_bytes` of them.
+fn sample(harness: &mut StandaloneHarness, other_bytes: usize, client_bytes: usize) {
+    let process_bytes = harness.server.memory_shares().plan().process_bytes();
+    let tree_bytes = usize::try_from(harness.server.tree().memory_bytes()).unwrap();
+    harness.handle_input(Input::MemorySampled(MemorySample {
+        resident_bytes: process_bytes + tree_bytes + other_bytes,
+        client_bytes,
+        queued_bytes: 0,
+    }));
+}
+
+fn create_data(path: &str) -> Request {
+    create_with_data_request(path, &"x".repeat(1_000))
 }
 
 fn change_all(
@@ -64,16 +83,13 @@ fn a_snapshot_paces_the_writes_that_overwrite_or_empty_a_full_tree() {
         let reader = harness.connect();
         let view = begin_snapshot(&mut harness);
         change_all(&mut harness, &client, change);
-        let mut walk = view.tree.nodes();
         let mut answered = 0;
-        for _ in 0..4 {
+        for per_mille in [200, 400, 600, 800] {
             let before = core::mem::replace(&mut answered, settle(&mut harness));
             assert!(before < answered && answered < ZNODE_COUNT, "{answered}");
             let bytes_max = harness.server.memory_shares().snapshot_bytes(0);
             assert!(harness.server.snapshot_retained_bytes() <= bytes_max);
-            for _ in 0..ZNODE_COUNT / 5 {
-                walk.next_node();
-            }
+            report(&mut harness, &view, ViewProgress::Read { per_mille });
         }
         assert!(settle(&mut harness) < ZNODE_COUNT);
         harness.send(&reader, get_data_request("/", false));
@@ -81,7 +97,7 @@ fn a_snapshot_paces_the_writes_that_overwrite_or_empty_a_full_tree() {
             matches!(harness.effects.pop(), Some(Effect::Reply { conn, .. }) if conn == reader.conn)
         );
 
-        drop(view);
+        report(&mut harness, &view, ViewProgress::Dropped);
         assert_eq!(settle(&mut harness), ZNODE_COUNT);
         assert_eq!(harness.server.snapshot_retained_bytes(), 0);
     }
@@ -109,10 +125,10 @@ fn many_writes_to_one_znode_of_a_full_tree_do_not_wait() {
 #[test]
 fn a_backup_is_abandoned_when_the_memory_is_short() {
     let (mut harness, client) = harness_with_znodes(SHORT_MEMORY_BYTES);
-    let view = harness.server.begin_backup();
+    let view = harness.server.begin_backup().unwrap();
     change_all(&mut harness, &client, CHANGES[0]);
     assert!(settle(&mut harness) < ZNODE_COUNT);
-    drop(view);
+    report(&mut harness, &view, ViewProgress::Dropped);
     assert_eq!(settle(&mut harness), ZNODE_COUNT);
     let is_abandoned = |effect: &&Effect| matches!(effect, Effect::AbandonBackup);
     assert_eq!(harness.effects.iter().filter(is_abandoned).count(), 1);
@@ -133,12 +149,51 @@ fn writes_wait_while_the_disk_has_used_its_share() {
 #[test]
 fn the_tree_does_not_grow_into_memory_that_fragmentation_has_taken() {
     let (mut harness, client) = harness_with_znodes(10_000_000);
-    let create = || create_with_data_request("/more", &"x".repeat(1_000));
-    harness.handle_input(Input::ResidentBytes(8_000_000));
-    harness.assert_error(&client, create(), ErrorCode::QUOTA_EXCEEDED);
-    harness.call_ok(&client, create_ephemeral_request("/lock"));
-    harness.handle_input(Input::ResidentBytes(7_900_000));
-    harness.call_ok(&client, create());
+    sample(&mut harness, 5_200_000, 0);
+    harness.assert_error(&client, create_data("/more"), ErrorCode::QUOTA_EXCEEDED);
+    sample(&mut harness, 5_100_000, 0);
+    harness.call_ok(&client, create_data("/more"));
+}
+
+#[test]
+fn locks_keep_a_reserve_that_fragmentation_cannot_take_and_a_leak_cannot_renew() {
+    let (mut harness, client) = harness_with_znodes(10_000_000);
+    let tree_bytes = harness.server.tree().memory_bytes();
+    for leak in [create_ephemeral_request, create_request] {
+        let leaker = harness.connect();
+        let is_refused = (0..1_000).any(|number| {
+            sample(&mut harness, 7_000_000, 0);
+            let path = format!("/{}-{number}", leaker.conn.0);
+            harness.call(&leaker, leak(&path)) == Err(ErrorCode::QUOTA_EXCEEDED)
+        });
+        assert!(is_refused);
+        harness.call_ok(&client, create_ephemeral_request("/lock"));
+        harness.call_ok(&client, delete_request("/lock"));
+    }
+    assert!(harness.server.tree_limit().bytes <= tree_bytes * 10 / 9);
+}
+
+#[test]
+fn fragmentation_lowers_the_limit_of_the_clients_so_that_they_fit_beside_it() {
+    let (mut harness, _) = harness_with_znodes(10_000_000);
+    assert!(harness.server.client_bytes_max(0) > 3_000_000);
+    sample(&mut harness, 5_000_000, 0);
+    assert!((1_000_000..2_000_000).contains(&harness.server.client_bytes_max(0)));
+}
+
+/// With 8 GiB, the tree and the clients together may exceed the 80 % at which fragmentation ends
+/// the growth of the tree. The allocator returns the memory of a client late.
+#[test]
+fn neither_the_watches_of_a_client_nor_their_end_lower_any_limit() {
+    let plan = MemoryPlan::new(8 << 30);
+    let (mut harness, client) = harness_with_znodes(plan.memory_bytes);
+    let watch_bytes = harness.server.client_bytes_max(0);
+    for client_bytes in [watch_bytes, 0] {
+        sample(&mut harness, watch_bytes, client_bytes);
+        assert_eq!(harness.server.tree_limit().bytes, plan.tree_bytes_max());
+        assert_eq!(harness.server.client_bytes_max(0), watch_bytes);
+    }
+    harness.call_ok(&client, create_data("/more"));
 }
 
 #[test]

@@ -44,6 +44,10 @@ impl LogTail {
         self.txns.is_empty()
     }
 
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.bytes + self.txns.len() * size_of::<UnappliedTxn>()
+    }
+
     pub(crate) fn push(&mut self, txn: UnappliedTxn) {
         self.bytes += txn.record.len();
         self.txns.push_back(txn);
@@ -58,7 +62,7 @@ impl LogTail {
 
     /// Takes the oldest transaction if the tail needs more than `bytes_max`.
     pub(crate) fn pop_excess(&mut self, bytes_max: usize) -> Option<UnappliedTxn> {
-        if self.bytes + self.txns.len() * size_of::<UnappliedTxn>() > bytes_max {
+        if self.memory_bytes() > bytes_max {
             self.pop()
         } else {
             None

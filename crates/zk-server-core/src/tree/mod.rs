@@ -57,7 +57,6 @@ pub use quota::Quota;
 pub(crate) use quota::QuotaNode;
 pub(crate) use read::{ChildCursor, NodeView, PathBuilder, ReaperCursor, ViewedNode};
 pub use read::{ChildNames, NodeRef};
-pub(crate) use view::ViewProgress;
 pub use view::{NodeWalk, TreeView};
 
 /// The znode that shows the membership of the ensemble to clients.

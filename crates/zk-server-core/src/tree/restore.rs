@@ -33,6 +33,7 @@ impl RecoveredState {
             tree.set_node_data(CONFIG_PATH, id, Some(&[]), version);
         }
         SnapshotView {
+            id: None,
             zxid: tree.last_zxid,
             sessions: Vec::new(),
             tree: tree.view(),

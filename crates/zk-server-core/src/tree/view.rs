@@ -1,9 +1,7 @@
 //! Views of the tree, from which snapshots are written.
 
 use alloc::string::String;
-use alloc::sync::{Arc, Weak};
 use core::fmt;
-use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use zk_proto::{Acl, SnapshotNode, Zxid};
 
@@ -22,31 +20,7 @@ pub struct TreeView {
     acls_end: u32,
     zxid: Zxid,
     digest: u64,
-    /// The memory of all znodes, and of those that a walk has returned. The last field is dropped
-    /// last, so a [`ViewProgress`] has a reader until the pages are free.
     znode_bytes: usize,
-    walked_bytes: Arc<AtomicUsize>,
-}
-
-/// Shows how far another thread has read a view, without keeping the view.
-#[derive(Debug)]
-pub(crate) struct ViewProgress {
-    znode_bytes: usize,
-    walked_bytes: Weak<AtomicUsize>,
-}
-
-impl ViewProgress {
-    /// Whether the view still exists.
-    pub(crate) fn has_reader(&self) -> bool {
-        self.walked_bytes.strong_count() > 0
-    }
-
-    /// The part of the view that was read, in thousandths.
-    pub(crate) fn per_mille(&self) -> u64 {
-        let walked = self.walked_bytes.upgrade();
-        let walked = walked.map_or(self.znode_bytes, |bytes| bytes.load(Relaxed));
-        walked as u64 * 1_000 / self.znode_bytes as u64
-    }
 }
 
 impl Tree {
@@ -62,7 +36,6 @@ impl Tree {
             zxid: self.last_zxid,
             digest: self.digest,
             znode_bytes: self.znode_bytes,
-            walked_bytes: Arc::default(),
         }
     }
 
@@ -81,13 +54,6 @@ impl Tree {
 }
 
 impl TreeView {
-    pub(crate) fn progress(&self) -> ViewProgress {
-        ViewProgress {
-            znode_bytes: self.znode_bytes,
-            walked_bytes: Arc::downgrade(&self.walked_bytes),
-        }
-    }
-
     /// The last transaction that is contained in the view.
     #[must_use]
     pub const fn zxid(&self) -> Zxid {
@@ -106,6 +72,12 @@ impl TreeView {
         self.node_count
     }
 
+    /// The memory of the nodes, in bytes.
+    #[must_use]
+    pub const fn znode_bytes(&self) -> usize {
+        self.znode_bytes
+    }
+
     /// The ACLs in use with their numbers, in ascending order. The open ACL is not included. Nodes
     /// refer to it with the number −1.
     pub fn acls(&self) -> impl Iterator<Item = (i64, &[Acl])> {
@@ -121,7 +93,6 @@ impl TreeView {
             current: None,
             path: String::new(),
             walked_bytes: 0,
-            progress: &self.walked_bytes,
         }
     }
 }
@@ -145,9 +116,7 @@ pub struct NodeWalk<'a> {
     current: Option<u32>,
     /// The path of the last returned node.
     path: String,
-    /// The memory of the returned nodes, and its copy for the [`ViewProgress`].
     walked_bytes: usize,
-    progress: &'a AtomicUsize,
 }
 
 impl NodeWalk<'_> {
@@ -158,13 +127,18 @@ impl NodeWalk<'_> {
         self.current = Some(next);
         let record = self.nodes.get(next);
         self.walked_bytes += record.memory_bytes();
-        self.progress.store(self.walked_bytes, Relaxed);
         Some(SnapshotNode {
             path: &self.path,
             data: record.data(),
             acl: record.acl.to_snapshot_id(),
             stat: record.persisted_stat(),
         })
+    }
+
+    /// The memory of the returned nodes. It ends at [`TreeView::znode_bytes`].
+    #[must_use]
+    pub const fn walked_bytes(&self) -> usize {
+        self.walked_bytes
     }
 
     fn advance(&mut self, mut at: u32) -> u32 {

@@ -175,11 +175,12 @@ impl Backup {
     pub fn encode_file<E>(&self, sink: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let session = |(&id, &timeout_ms)| zk_proto::SnapshotSession { id, timeout_ms };
         let view = SnapshotView {
+            id: None,
             zxid: self.zxid(),
             sessions: self.state.sessions.iter().map(session).collect(),
             tree: self.tree().view(),
         };
-        SnapshotViewSource(view).encode_file(sink)
+        SnapshotViewSource::new(view).encode_file(sink)
     }
 
     /// Begins the history of `ticket` in `target`, if the ticket is valid there. Returns the first
@@ -210,9 +211,9 @@ impl Backup {
         if epoch <= self.zxid().epoch() || epoch > RESTORED_EPOCH_MAX {
             return Err(BackupError::Epoch(epoch));
         }
-        let source = SnapshotViewSource(self.state.into_restored(epoch));
-        target.write(&source, source.0.zxid, Some(source.digest()), id)?;
-        Ok(source.0.zxid)
+        let source = SnapshotViewSource::new(self.state.into_restored(epoch));
+        target.write(&source, source.zxid(), Some(source.digest()), id)?;
+        Ok(source.zxid())
     }
 }
 

@@ -105,6 +105,10 @@ pub enum CoveragePoint {
     ServerShutDown,
     /// Writes waited for the disk or the quorum, because the memory was short.
     Backpressure,
+    /// A server had resident memory that no estimate explains.
+    Fragmentation,
+    /// A leader sent a snapshot step by step.
+    SlowTransfer,
     /// Writes waited for a snapshot, because the memory was short.
     SnapshotAwaited,
     TransferAbandoned,

@@ -200,7 +200,7 @@ impl InvariantChecker {
             }
             // The model does not know the memory of a znode. But a delete must always help.
             (Some(ErrorCode::QUOTA_EXCEEDED), request)
-                if self.has_short_memory && !matches!(request, Request::Delete { .. }) =>
+                if self.has_tree_limit && !matches!(request, Request::Delete { .. }) =>
             {
                 self.coverage.record_hit(CoveragePoint::TreeFull);
                 Err(ErrorCode::QUOTA_EXCEEDED)

@@ -132,7 +132,7 @@ pub(crate) struct InvariantChecker {
     tick: Duration,
     has_local_sessions: bool,
     txn_bytes_max: Option<usize>,
-    has_short_memory: bool,
+    has_tree_limit: bool,
     extended_types: bool,
     close_session_paths: bool,
 }
@@ -169,7 +169,7 @@ impl InvariantChecker {
             tick: plan.tick,
             has_local_sessions: plan.local_sessions != LocalSessions::Off,
             txn_bytes_max: plan.txn_bytes_max,
-            has_short_memory: !plan.memory_plans.is_empty(),
+            has_tree_limit: plan.has_tree_limit(),
             extended_types: plan.extended_types,
             close_session_paths: plan.close_session_paths,
         }

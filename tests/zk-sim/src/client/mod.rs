@@ -260,6 +260,10 @@ impl SimClient {
         self.disconnect_timeout.unwrap_or(self.timeout)
     }
 
+    pub(crate) const fn session_timeout(&self) -> Duration {
+        self.timeout
+    }
+
     /// Notes that the client relies on its session, because the server has answered a request that
     /// was sent at `sent`. From then on, the server can report the end of the connection. The
     /// margin of one tenth is for clocks that drift.

@@ -58,7 +58,7 @@ impl Simulation {
             return None;
         }
         // A full tree would refuse the canaries.
-        if !plan.memory_plans.is_empty() {
+        if plan.has_tree_limit() {
             return None;
         }
         let mut possible = vec![Incident::MajorityIsCorrupt, Incident::Restore];

@@ -11,8 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use zk_proto::Zxid;
 use zk_proto::quorum::HistoryStatus;
-use zk_server_core::{Effect, Input, QuorumInput, QuorumLink, SnapshotView};
-use zk_startup::{ServerJob, StorageHandles, finish_job, push_storage_job, write_snapshot};
+use zk_server_core::{Effect, Input, QuorumInput, QuorumLink, SnapshotView, ViewId};
+use zk_startup::{
+    ServerJob, SnapshotViewSource, StorageHandles, finish_job, push_storage_job, write_snapshot,
+};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
     Epochs, HistoryError, HistoryReader, LogPreparer, ReclaimOutcome, SnapshotFeedError,
@@ -340,6 +342,18 @@ impl SimStorage {
         self.worker.feed_snapshot(bytes)
     }
 
+    pub(super) fn is_idle(&self) -> bool {
+        self.current_work.is_none()
+            && self.queued_work.is_empty()
+            && self.current_snapshot.is_none()
+            && self.queued_snapshots.is_empty()
+    }
+
+    pub(super) fn current_view(&self) -> ViewId {
+        let view = self.current_snapshot.as_ref().and_then(|view| view.id);
+        view.expect("the thread is at work")
+    }
+
     /// Writes the current snapshot. Returns its zxid and its length.
     pub(crate) fn finish_snapshot(&mut self) -> Result<(Zxid, u64), StorageFailure> {
         let view = self.current_snapshot.take().expect("the thread is at work");
@@ -347,8 +361,9 @@ impl SimStorage {
             Some(InjectedBug::SnapshotNamedAhead) => self.last_zxid.max(view.zxid),
             _ => view.zxid,
         };
+        let source = SnapshotViewSource::new(SnapshotView { zxid, ..view });
         let snapshots = self.snapshots.as_mut().expect("the history is in use");
-        let file = write_snapshot(snapshots, SnapshotView { zxid, ..view }, &|| true)?;
+        let file = write_snapshot(snapshots, source, &|| true)?;
         self.newest_snapshot = zxid;
         if let Some(kept) = self.plan.snapshots_kept {
             // After a failure, more files than needed stay on disk.

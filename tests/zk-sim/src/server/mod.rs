@@ -10,6 +10,7 @@ mod injected;
 mod injected_disk;
 mod injected_storage;
 mod members;
+mod memory;
 mod process;
 mod quorum_port;
 mod recovery;
@@ -378,10 +379,14 @@ impl SimServer {
         record_memory_coverage(ctx, &process.core);
         self.finish_input_handling(ctx);
         self.read_paused_links(ctx);
+        self.sample_memory_if_due(ctx);
     }
 }
 
 fn record_memory_coverage(ctx: &mut SimContext, core: &Core) {
+    if core.fragmentation_bytes() > 0 {
+        ctx.checker.record_coverage(CoveragePoint::Fragmentation);
+    }
     if core.is_awaiting_snapshot() {
         ctx.checker.record_coverage(CoveragePoint::SnapshotAwaited);
     } else if core.has_backpressure() {

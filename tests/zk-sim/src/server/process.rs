@@ -14,10 +14,10 @@ use zk_server_core::{
     ConnId, Core, Effect, EpochUpdate, HaltReason, IncomingRequest, Input, LeaveReason,
     QuorumEffect, QuorumInput, QuorumLink, QuorumWarning, WatchNotification,
 };
-use zk_startup::SnapshotViewSource;
 use zk_storage::StorageJob;
 
 use super::disk::{DiskOutcome, SimStorage};
+use super::memory::{SimAllocator, SlowTransfer, first_snapshot_event};
 use super::{MULTI_OPS_MAX, SimServer};
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
@@ -43,7 +43,9 @@ pub(crate) struct SimProcess {
     /// This server's ends of its connections.
     pub(super) connections: BTreeMap<ConnNumber, RemotePeer>,
     /// The bytes to send at the end of this iteration.
-    outbox: BTreeMap<ConnNumber, BytesMut>,
+    pub(super) outbox: BTreeMap<ConnNumber, BytesMut>,
+    pub(super) transfers: BTreeMap<ConnNumber, SlowTransfer>,
+    pub(super) allocator: SimAllocator,
     /// The snapshot that the leader is sending.
     pub(super) incoming_snapshot: Option<SnapshotReception>,
     /// The link whose next bytes belong to a snapshot.
@@ -100,6 +102,8 @@ pub(super) struct SnapshotReception {
     pub(super) link: ConnNumber,
     pub(super) stage: ReceptionStage,
     pub(super) is_link_lost: bool,
+    /// When the storage last took bytes, or became ready for them.
+    pub(super) advanced_at: SimTime,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,6 +130,8 @@ impl SimProcess {
             role: ServerState::Looking,
             connections: BTreeMap::new(),
             outbox: BTreeMap::new(),
+            transfers: BTreeMap::new(),
+            allocator: SimAllocator::default(),
             incoming_snapshot: None,
             link_with_snapshot: None,
             paused_links: BTreeSet::new(),
@@ -352,19 +358,7 @@ impl SimServer {
                 process.queue_bytes(conn_of_link(link), &packets)
             }
             QuorumEffect::SendSnapshot { link, view } => {
-                let zxid = view.zxid;
-                let mut bytes = Vec::new();
-                let sent = zk_storage::send_snapshot(&SnapshotViewSource(view), &mut bytes);
-                sent.expect("memory takes everything");
-                ctx.trace_server(no, || {
-                    format!(
-                        "  sends a snapshot of {zxid} on link {}, {} bytes",
-                        link.0,
-                        bytes.len()
-                    )
-                });
-                process.queue_bytes(conn_of_link(link), &bytes);
-                ctx.maybe_break_links([conn_of_link(link)]);
+                self.begin_transfer(ctx, conn_of_link(link), view);
             }
             QuorumEffect::PersistHistory(ref history) => {
                 ctx.trace_server(no, || format!("  stores {history:?}"));
@@ -430,6 +424,7 @@ impl SimServer {
                 process.incoming_snapshot = Some(SnapshotReception {
                     link: conn_of_link(link),
                     stage: ReceptionStage::Preparing,
+                    advanced_at: ctx.now,
                     is_link_lost: !process.connections.contains_key(&conn_of_link(link)),
                 });
             }
@@ -480,6 +475,12 @@ impl SimServer {
                         ctx.checker.fail_check(ctx.now, "C1", what);
                         return;
                     }
+                    LeaveReason::DiskStalled
+                        if process.core.is_awaiting_snapshot() && process.disk.is_idle() =>
+                    {
+                        let what = format!("server {} resigns for a transfer", self.id);
+                        return ctx.checker.fail_check(ctx.now, "C14", what);
+                    }
                     LeaveReason::Reconfigured { .. } if process.role == ServerState::Leading => {
                         CoveragePoint::LeaderLeft
                     }
@@ -496,7 +497,8 @@ impl SimServer {
             return;
         };
         let mut stuck = Vec::new();
-        for (conn, bytes) in std::mem::take(&mut process.outbox) {
+        let is_free = |conn: &_, _: &mut _| !process.transfers.contains_key(conn);
+        for (conn, bytes) in process.outbox.extract_if(.., is_free) {
             let Some(end) = process.connections.get(&conn) else {
                 continue;
             };
@@ -526,7 +528,9 @@ impl SimServer {
         let Some(&end) = process.connections.get(&conn) else {
             return;
         };
-        if let Some(bytes) = process.outbox.remove(&conn) {
+        if let Some(bytes) = process.outbox.remove(&conn)
+            && !process.transfers.contains_key(&conn)
+        {
             ctx.send(conn, end.side(), bytes.freeze());
         }
         ctx.close(conn, end.side(), flush_first);
@@ -555,6 +559,9 @@ impl SimServer {
             }
             RemotePeer::HandshakingClient => {}
             RemotePeer::Leader | RemotePeer::Learner => {
+                if let Some(transfer) = process.transfers.remove(&conn) {
+                    self.drop_view(ctx, transfer.view);
+                }
                 let link = QuorumLink(conn.into());
                 self.handle_input(ctx, Input::Quorum(QuorumInput::Closed(link)));
                 self.abandon_snapshot(ctx, conn);
@@ -710,7 +717,8 @@ impl SimServer {
             return;
         };
         if let Some(takes) = process.disk.begin_snapshot(&mut ctx.random) {
-            ctx.schedule_after(takes, SimEvent::SnapshotDone(self.index, self.incarnation));
+            let (delay, event) = first_snapshot_event(ctx, self.index, self.incarnation, takes);
+            ctx.schedule_after(delay, event);
         }
         if let Some(takes) = process.disk.begin_next_job(&mut ctx.random) {
             let stall = process.disk.stalled_until.max(ctx.now).since(ctx.now);
@@ -789,8 +797,10 @@ impl SimServer {
 
     pub(crate) fn on_snapshot_done(&mut self, ctx: &mut SimContext) {
         let process = self.process.as_mut().expect("it is up");
+        let view = process.disk.current_view();
         match process.disk.finish_snapshot() {
             Ok((zxid, bytes)) => {
+                self.drop_view(ctx, view);
                 ctx.checker.record_coverage(CoveragePoint::SnapshotWritten);
                 self.handle_input(ctx, Input::SnapshotWritten { zxid, bytes });
             }
@@ -919,7 +929,8 @@ pub(super) fn describe_input(input: &Input) -> String {
         Input::SnapshotWritten { zxid, .. } => format!("snapshot written {zxid}"),
         Input::Written(_)
         | Input::AuditLogBehind(_)
-        | Input::ResidentBytes(_)
+        | Input::MemorySampled(_)
+        | Input::SnapshotProgress { .. }
         | Input::HostsResolved(_) => {
             format!("{input:?}")
         }

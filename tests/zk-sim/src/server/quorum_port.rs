@@ -13,6 +13,7 @@ use super::process::{ReceptionStage, RemotePeer, SnapshotReception};
 use crate::check::CoveragePoint;
 use crate::context::SimContext;
 use crate::net::ConnNumber;
+use crate::schedule::SimEvent;
 
 const PACKET_BYTES_MAX: usize = 4 << 20;
 
@@ -43,7 +44,7 @@ impl SimServer {
                 _ => process.core.accepts_learner_packets(),
             };
             // The other simulations show that the core is also correct if its caller reads on.
-            if !is_accepted && !ctx.plan.memory_plans.is_empty() {
+            if !is_accepted && ctx.plan.has_short_memory() {
                 process.paused_links.insert(conn);
                 return;
             }
@@ -96,6 +97,9 @@ impl SimServer {
         if bytes.is_empty() {
             return;
         }
+        if let Some(receiving) = &mut process.incoming_snapshot {
+            receiving.advanced_at = ctx.now;
+        }
         match process.disk.feed_snapshot(bytes) {
             Ok(None) => {}
             Ok(Some(rest)) => {
@@ -123,7 +127,28 @@ impl SimServer {
             self.finish_snapshot_reception(ctx, StorageJob::AbandonSnapshot);
         } else {
             receiving.stage = ReceptionStage::Receiving;
+            receiving.advanced_at = ctx.now;
+            self.close_stalled_reception(ctx, link);
             self.feed_snapshot(ctx, link);
+        }
+    }
+
+    /// Closes a link whose snapshot has paused for `initLimit`, as the server does. Otherwise the
+    /// learner would wait forever for a leader that has lost power.
+    pub(crate) fn close_stalled_reception(&mut self, ctx: &mut SimContext, conn: ConnNumber) {
+        let process = self.process.as_ref().expect("it is up");
+        let Some(receiving) = process.incoming_snapshot else {
+            return;
+        };
+        if receiving.link != conn || receiving.stage != ReceptionStage::Receiving {
+            return;
+        }
+        let deadline = receiving.advanced_at + ctx.plan.tick * ctx.plan.init_limit;
+        if deadline <= ctx.now {
+            self.close_connection(ctx, conn, false);
+        } else {
+            let check = SimEvent::ReceptionCheck(self.index, self.incarnation, conn);
+            ctx.schedule.add(deadline, check);
         }
     }
 

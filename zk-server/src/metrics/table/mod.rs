@@ -197,6 +197,7 @@ mod tests {
                 "ttl_node_",
                 "tree_",
                 "limit_",
+                "memory_fragmentation_",
             ]
             .iter()
             .any(|prefix| name.starts_with(prefix))

@@ -34,6 +34,10 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         server.value_if_serving(|core| core.snapshot_retained_bytes)
     })
     .help("memory that running snapshots, transfers and backups retain"),
+    gauge("memory_fragmentation_bytes", |server| {
+        server.value_if_serving(|core| core.fragmentation_bytes)
+    })
+    .help("resident memory that no estimate explains; a restart frees it"),
     metric(
         "tree_bytes_per_namespace",
         Gauge,

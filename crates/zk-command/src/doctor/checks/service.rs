@@ -294,23 +294,37 @@ pub(super) fn check_tree_size(examination: &EnsembleExamination, outcome: &mut C
             "its tree has {percent} % of limits.treeBytes, {}",
             HumanBytes(limit)
         );
+        let restart = advise_restart(server, limit);
         // Machines of one type differ by a few megabytes, and data fills only 90 % of the limit.
         if let Some(applied) = applied_limit.filter(|applied| limit < applied / 10 * 9) {
             let found = format!("{found}, but the leader allows {}", HumanBytes(applied));
-            let advice = "This member is too small: it can run out of memory, and it lowers the \
-                          limit while it leads or the quorum needs it. Give it as much memory as \
-                          the others.";
-            outcome.add_at(server, severity, &found, advice);
+            let advice = restart.unwrap_or_else(|| "Give it as much memory as the others.".into());
+            let advice = format!(
+                "This member is too small: it can run out of memory, and it lowers the limit \
+                 while it leads or the quorum needs it. {advice}"
+            );
+            outcome.add_at(server, severity, &found, &advice);
         } else if percent >= TREE_PERCENT_MAX {
             let advice = format!(
-                "From 90 %, writes fail. Delete znodes, or add memory. The limit comes from {}. \
-                 The largest subtrees: {}.",
+                "From 90 %, writes fail. {} The limit comes from {}. The largest subtrees: {}.",
+                restart
+                    .as_deref()
+                    .unwrap_or("Delete znodes, or add memory."),
                 name_limiting_members(&sizes, applied_limit.unwrap_or(limit)),
                 describe_subtrees(server)
             );
             outcome.add_at(server, severity, &found, &advice);
         }
     }
+}
+
+/// Returns the advice for a server whose fragmentation is large enough to lower its limit.
+fn advise_restart(server: &ServerSurvey, tree_limit: u64) -> Option<String> {
+    let bytes: u64 = server.metric("memory_fragmentation_bytes").ok()?;
+    (bytes > tree_limit / 4).then(|| {
+        let bytes = HumanBytes(bytes);
+        format!("Fragmentation takes {bytes}, and a rolling restart frees that memory.")
+    })
 }
 
 /// The leader reports the limit that it applies. That is its own, unless a follower has this limit.

@@ -239,7 +239,8 @@ impl QuorumPeer {
             sent_at: self.failover.detector.running_time(),
             timeout: self.announced_timeout(replica.scheduler.now()),
             sent_bytes: 0,
-            tree_bytes_max: replica.tree_bytes_max,
+            planned_tree_bytes: replica.memory.planned_tree_bytes(),
+            reachable_tree_bytes: replica.memory.reachable_tree_bytes(),
             sync_time: self.state.sync_times.median(),
             stance: self.failover.stance,
             is_lagging: self.is_lagging(replica),
@@ -349,8 +350,7 @@ impl QuorumPeer {
         let stall_max = match &self.role {
             // A quorum commits without this disk, until too much waits for it.
             MemberRole::Leading(leader) if leader.is_serving() => {
-                let bytes_max = replica.memory_shares.unflushed_bytes();
-                let is_full = replica.unflushed.bytes() > bytes_max / 4;
+                let is_full = replica.memory.is_disk_backlog_above(4);
                 is_full.then(|| self.disk_stall_max())
             }
             // An idle disk can hang unnoticed until a failover needs it.
@@ -368,7 +368,7 @@ impl QuorumPeer {
 
     /// Snapshots may have another disk than the log. It matters only while commits wait for it.
     fn is_snapshot_stalled(&self, replica: &Replica) -> bool {
-        let since = replica.snapshots.waiting_since();
+        let since = replica.memory.local_snapshot_stalled_since();
         since.is_some_and(|since| {
             since + self.state.settings.sync_timeout() <= replica.scheduler.now()
         })

@@ -189,7 +189,7 @@ impl Leader {
         self.answer_syncs(ctx);
         while let LeaderStage::Broadcast(broadcast) = &mut self.stage
             && !broadcast.sequencer.has_long_txn()
-            && !ctx.replica.is_awaiting_snapshot()
+            && !ctx.replica.memory.is_awaiting_snapshot()
         {
             let committable = broadcast.committable_zxid(ctx.member);
             let committable = broadcast

@@ -26,7 +26,7 @@ use zk_proto::quorum::{FromLeader, HistoryStage, put_proposal};
 use zk_proto::{Record as _, TxnHeader, Zxid};
 
 use super::context::RoleContext;
-use crate::memory::running_snapshots::SnapshotPurpose;
+use crate::memory::SnapshotPurpose;
 use crate::replica::Replica;
 use crate::sequencer::TxnSequencer;
 use crate::{Effect, QuorumEffect, QuorumLink};
@@ -123,12 +123,11 @@ impl SyncSource<'_> {
         }
         ctx.replica.apply_tail();
         send_history_tag(ctx, learner, link);
-        let member = learner
-            .server
-            .filter(|&id| ctx.member.membership.is_member(id));
+        let quorums = ctx.member.membership.quorums();
+        let voter = learner.server.filter(|&id| quorums.is_voter(id));
         let view = ctx
             .replica
-            .begin_view(SnapshotPurpose::Transfer { link, member });
+            .begin_view(SnapshotPurpose::Transfer { link, voter });
         let packet = FromLeader::Snap {
             zxid: view.zxid,
             active_config: ctx.member.membership.text_for_learners(),

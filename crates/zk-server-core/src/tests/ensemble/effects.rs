@@ -3,7 +3,7 @@
 use zk_proto::KeeperState;
 
 use super::*;
-use crate::{Effect, HaltReason, QuorumEffect, ResolvedHosts};
+use crate::{Effect, HaltReason, QuorumEffect, ResolvedHosts, ViewProgress};
 
 impl CoreEnsemble {
     pub(super) fn perform_effects(&mut self, id: ServerId) {
@@ -16,6 +16,16 @@ impl CoreEnsemble {
                 self.perform_effect(id, effect);
             }
         }
+    }
+
+    pub(super) fn report_transfer(
+        &mut self,
+        id: ServerId,
+        link: QuorumLink,
+        progress: ViewProgress,
+    ) {
+        let view = self.transferred_views[&link];
+        self.handle_input(id, Input::SnapshotProgress { view, progress });
     }
 
     fn perform_effect(&mut self, id: ServerId, effect: Effect) {
@@ -80,9 +90,18 @@ impl CoreEnsemble {
             QuorumEffect::Send { link, packets } => {
                 self.send_on_link(link, id, LinkData::Packets(packets));
             }
-            QuorumEffect::SendSnapshot { link, view } => self.send_snapshot(id, link, view.zxid),
+            QuorumEffect::SendSnapshot { link, view } => {
+                self.transferred_views.insert(link, view.id.unwrap());
+                self.send_snapshot(id, link, view.zxid);
+                if !self.faults.delays_snapshots {
+                    self.report_transfer(id, link, ViewProgress::Dropped);
+                }
+            }
             QuorumEffect::Close(link) => self.close_link(link, id),
-            QuorumEffect::AbandonTransfer(link) => self.break_link(link),
+            QuorumEffect::AbandonTransfer(link) => {
+                self.break_link(link);
+                self.report_transfer(id, link, ViewProgress::Dropped);
+            }
             QuorumEffect::PersistEpoch(promise) => self.write_epoch(id, &promise),
             QuorumEffect::PersistHistory(update) => {
                 let status = &mut self.disk_mut(id).status;

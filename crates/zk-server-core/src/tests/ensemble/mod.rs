@@ -68,7 +68,7 @@ use crate::election::ElectionConfig;
 use crate::membership::KnownMemberships;
 use crate::{
     ConnId, Core, CoreConfig, DisconnectCause, HistoryConflict, Input, InputTime, LearnerPort,
-    LeaveReason, MemberSettings, QuorumInput, QuorumLink, QuorumWarning,
+    LeaveReason, MemberSettings, QuorumInput, QuorumLink, QuorumWarning, ViewId,
 };
 
 const TICK: Duration = Duration::from_millis(100);
@@ -93,6 +93,8 @@ struct CoreEnsemble {
     in_flight: VecDeque<(QuorumLink, ServerId, LinkData)>,
     /// The snapshots that [`InjectedFaults::delays_snapshots`] has stopped.
     delayed_snapshots: Vec<(QuorumLink, ServerId, LinkData)>,
+    /// The view of each snapshot that a leader has sent.
+    transferred_views: BTreeMap<QuorumLink, ViewId>,
     /// The searches that [`InjectedFaults::delays_log_reads`] has stopped: the server that searches
     /// its log, and the link to the learner.
     delayed_log_reads: Vec<(ServerId, QuorumLink)>,
@@ -179,6 +181,7 @@ impl CoreEnsemble {
             votes: VecDeque::new(),
             in_flight: VecDeque::new(),
             delayed_snapshots: Vec::new(),
+            transferred_views: BTreeMap::new(),
             delayed_log_reads: Vec::new(),
             proposed: BTreeMap::new(),
             last_id: 0,

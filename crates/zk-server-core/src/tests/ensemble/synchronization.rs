@@ -14,7 +14,7 @@ fn with_snapshots_only(voters: i64) -> CoreEnsemble {
 }
 
 impl CoreEnsemble {
-    fn take_delayed_snapshot(&mut self) -> (QuorumLink, ServerId, LinkData) {
+    pub(super) fn take_delayed_snapshot(&mut self) -> (QuorumLink, ServerId, LinkData) {
         let held = self.delayed_snapshots.pop();
         held.expect("the leader sends a snapshot")
     }
