@@ -98,7 +98,9 @@ impl Ensemble {
     /// # Errors
     /// [`Error::Client`].
     pub async fn client(&self) -> Result<Client, Error> {
+        // On a busy machine, the first session can take as long as the start of a member.
         Ok(ClientBuilder::from_config(self.client_config())
+            .connect_timeout(MEMBER_WAIT_TIMEOUT)
             .runtime(tokio::runtime::Handle::current())
             .connect()
             .await?)
