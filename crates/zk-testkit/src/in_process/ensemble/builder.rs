@@ -51,7 +51,8 @@ impl EnsembleBuilder {
             "an ensemble needs at least two servers; use TestServer for one"
         );
         let mut config = test_config(Path::new(""));
-        config.quorum.init_limit = 200;
+        // This time includes TLS and SASL. After it, the members begin all handshakes again.
+        config.quorum.init_limit = 600;
         config.quorum.sync_limit = 200;
         // With zero, members wait `syncLimit` for a peer. So a busy machine causes no election.
         config.quorum.failover_timeout = Duration::ZERO;
