@@ -267,8 +267,9 @@ pub(super) fn check_memory(examination: &EnsembleExamination, outcome: &mut Chec
                 HumanBytes(used),
                 HumanBytes(limit)
             );
-            let advice = "At the limit, the system kills it. Give it more memory.";
-            outcome.add_at(server, Warning, &found, advice);
+            let remedy = prepend_restart(server, "Give it more memory.");
+            let advice = format!("At the limit, the system kills it. {remedy}");
+            outcome.add_at(server, Warning, &found, &advice);
         }
     }
 }
@@ -294,22 +295,19 @@ pub(super) fn check_tree_size(examination: &EnsembleExamination, outcome: &mut C
             "its tree has {percent} % of limits.treeBytes, {}",
             HumanBytes(limit)
         );
-        let restart = advise_restart(server, limit);
         // Machines of one type differ by a few megabytes, and data fills only 90 % of the limit.
         if let Some(applied) = applied_limit.filter(|applied| limit < applied / 10 * 9) {
             let found = format!("{found}, but the leader allows {}", HumanBytes(applied));
-            let advice = restart.unwrap_or_else(|| "Give it as much memory as the others.".into());
+            let remedy = prepend_restart(server, "Give it as much memory as the others.");
             let advice = format!(
                 "This member is too small: it can run out of memory, and it lowers the limit \
-                 while it leads or the quorum needs it. {advice}"
+                 while it leads or the quorum needs it. {remedy}"
             );
             outcome.add_at(server, severity, &found, &advice);
         } else if percent >= TREE_PERCENT_MAX {
             let advice = format!(
                 "From 90 %, writes fail. {} The limit comes from {}. The largest subtrees: {}.",
-                restart
-                    .as_deref()
-                    .unwrap_or("Delete znodes, or add memory."),
+                prepend_restart(server, "Delete znodes, or add memory."),
                 name_limiting_members(&sizes, applied_limit.unwrap_or(limit)),
                 describe_subtrees(server)
             );
@@ -318,13 +316,18 @@ pub(super) fn check_tree_size(examination: &EnsembleExamination, outcome: &mut C
     }
 }
 
-/// Returns the advice for a server whose fragmentation is large enough to lower its limit.
-fn advise_restart(server: &ServerSurvey, tree_limit: u64) -> Option<String> {
-    let bytes: u64 = server.metric("memory_fragmentation_bytes").ok()?;
-    (bytes > tree_limit / 4).then(|| {
-        let bytes = HumanBytes(bytes);
-        format!("Fragmentation takes {bytes}, and a rolling restart frees that memory.")
-    })
+/// Advises a restart before `remedy`, if the fragmentation is large enough to lower the limit of
+/// the tree. A restart may not be enough, because the tree itself can be too large.
+fn prepend_restart(server: &ServerSurvey, remedy: &str) -> String {
+    let fragmentation = server.metric::<u64>("memory_fragmentation_bytes");
+    match (fragmentation, server.metric::<u64>("tree_limit_bytes")) {
+        (Ok(bytes), Ok(tree_limit)) if bytes > tree_limit / 4 => format!(
+            "Fragmentation takes {}, and a rolling restart frees that memory. If that is not \
+             enough: {remedy}",
+            HumanBytes(bytes)
+        ),
+        _ => remedy.to_owned(),
+    }
 }
 
 /// The leader reports the limit that it applies. That is its own, unless a follower has this limit.

@@ -207,7 +207,9 @@ mntr | process_resident_memory_bytes=81 | Warning memory: zk3:1: it uses 81 B of
 mntr | tree_bytes=70 | Warning tree_size: zk3:1: its tree has 70 %
 mntr | tree_bytes=8 tree_limit_bytes=80 | Warning tree_size: zk3:1: its tree has 10 %
 mntr | tree_bytes=89 | Problem tree_size: zk3:1
-mntr | tree_bytes=89 memory_fragmentation_bytes=25 | Delete znodes, or add memory
+mntr | tree_bytes=89 memory_fragmentation_bytes=25 | writes fail. Delete znodes, or add memory
+mntr | tree_bytes=89 memory_fragmentation_bytes=26 | not enough: Delete znodes, or add memory
+mntr | process_resident_memory_bytes=81 memory_fragmentation_bytes=26 | a rolling restart frees
 mntr | tree_bytes=89 memory_fragmentation_bytes=26 | a rolling restart frees that memory
 mntr | tree_limit_bytes=80 memory_fragmentation_bytes=26 | a rolling restart frees that memory
 mntr | connection_rejected=2 | Warning refusals: zk3:1: it has refused connections at maxClient
