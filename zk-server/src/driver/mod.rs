@@ -260,7 +260,7 @@ impl LoopState {
         self.server
             .is_disk_behind
             .store(core.is_disk_behind(), Relaxed);
-        if core.is_awaiting_snapshot() {
+        if core.is_paced_by_snapshot() {
             warn_limited!(
                 retained_bytes = core.snapshot_retained_bytes(),
                 "writes wait for a snapshot, because the memory is short: give this server more \
@@ -401,7 +401,8 @@ impl LoopState {
 
     /// Handles all deadlines that have passed. This includes the turn of the core's scheduler.
     fn on_tick(&mut self, now: InputTime) {
-        let estimated_bytes = self.core.tree().memory_bytes() + self.charged_bytes as u64;
+        let client_bytes = self.server.memory.used_bytes();
+        let estimated_bytes = self.core.tree().memory_bytes() + client_bytes as u64;
         let sampler = &mut self.resident_sampler;
         if let Some(resident_bytes) = sampler.sample_if_due(estimated_bytes, now.monotonic) {
             self.report_memory(now, resident_bytes);

@@ -21,7 +21,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Reads the resident memory for the core.
 #[derive(Debug)]
 pub(crate) struct ResidentSampler {
-    /// A tree and watches that have never had this size have fragmented too little to matter.
+    /// A tree and clients that have never had this size have fragmented too little to matter.
     estimated_bytes_min: u64,
     next_sample_at: Duration,
 }

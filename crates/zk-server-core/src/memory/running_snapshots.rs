@@ -129,6 +129,13 @@ impl RunningSnapshots {
         self.is_awaited
     }
 
+    /// Whether writes wait for a snapshot that continues. An abandoned one delays them only until
+    /// its reader has dropped it.
+    pub(super) fn is_pacing(&self) -> bool {
+        let paces = |snapshot: &RunningSnapshot| snapshot.priority == SnapshotPriority::PacesWrites;
+        self.is_awaited && self.snapshots.iter().any(paces)
+    }
+
     /// Since when writes wait for a local snapshot that does not advance.
     pub(super) fn local_stalled_since(&self) -> Option<Duration> {
         let mut snapshots = self.snapshots.iter();
@@ -270,6 +277,7 @@ mod tests {
             let now = Duration::from_secs(second);
             snapshots.enforce_limit(totals(101), 100, stall_max, now, &mut effects);
             assert!(snapshots.is_awaited() && snapshots.local_stalled_since().is_none());
+            assert_eq!(snapshots.is_pacing(), effects.is_empty());
             !effects.is_empty()
         });
         snapshots.on_progress(view, ViewProgress::Dropped);

@@ -239,6 +239,11 @@ impl MemoryState {
         self.snapshots.is_awaited()
     }
 
+    /// Whether writes wait for a snapshot that the server does not abandon.
+    pub(crate) fn is_paced_by_snapshot(&self) -> bool {
+        self.snapshots.is_pacing()
+    }
+
     /// Since when writes wait for a local snapshot that does not advance.
     pub(crate) fn local_snapshot_stalled_since(&self) -> Option<Duration> {
         self.snapshots.local_stalled_since()

@@ -51,6 +51,13 @@ impl Core {
         self.replica.memory.is_awaiting_snapshot()
     }
 
+    /// Like [`is_awaiting_snapshot`](Self::is_awaiting_snapshot), without the moment in which an
+    /// abandoned transfer or backup ends.
+    #[must_use]
+    pub fn is_paced_by_snapshot(&self) -> bool {
+        self.replica.memory.is_paced_by_snapshot()
+    }
+
     /// Whether the writes of this server's clients wait.
     #[must_use]
     pub const fn has_backpressure(&self) -> bool {
