@@ -15,12 +15,12 @@ const REVISION_PREFIX: &str = "v-";
 
 /// The history of the configuration at `path`.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct History<'a> {
+pub(super) struct RevisionHistory<'a> {
     pub(super) zk: &'a Handle,
     pub(super) path: &'a str,
 }
 
-impl History<'_> {
+impl RevisionHistory<'_> {
     pub(super) fn directory(self) -> String {
         child_path(self.path, HISTORY_NODE)
     }

@@ -15,7 +15,7 @@ use tracing::warn;
 use zk_client::__private::{AclRule, has_same_readers};
 use zk_client::{AsHandle, Codec, CodecError, Decoder, ErrorKind, Handle, Json, Node, Stat, Txn};
 
-use super::history::History;
+use super::history::RevisionHistory;
 use super::staged::StagedValue;
 use super::store_options::ValueCheck;
 use super::{ConfigStoreOptions, RevisionId, STAGED_NODE};
@@ -484,8 +484,8 @@ impl<T, C> ConfigStore<T, C> {
         Ok(())
     }
 
-    fn revisions(&self) -> History<'_> {
-        History {
+    fn revisions(&self) -> RevisionHistory<'_> {
+        RevisionHistory {
             zk: &self.zk,
             path: &self.path,
         }

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 use zk_client::{AsHandle, CodecError, Decoder, Handle, Json};
 
-use super::history::History;
+use super::history::RevisionHistory;
 use super::staged::StagedValue;
 use super::{STAGED_NODE, local_file};
 use crate::cache::local_copy::{CopyState, CopyStatus, LocalCopy};
@@ -386,7 +386,7 @@ impl<T> ConfigUpdater<T> {
     /// Returns the newest valid revision, unless the value from the file may be newer. That is so
     /// if the history lacks this value, because somebody has written it directly.
     async fn read_history(&self, zk: &Handle) -> Result<Option<ValidatedConfig<T>>> {
-        let history = History {
+        let history = RevisionHistory {
             zk,
             path: &self.path,
         };

@@ -87,7 +87,7 @@ where
     let Some(guard) = shutdown.token.run_until_cancelled(latch.campaign()).await else {
         return Ok(());
     };
-    let leader = Leader {
+    let leader = ElectedInstance {
         zk: job.zk.until_answered(),
         job,
         term: &*guard?,
@@ -106,13 +106,13 @@ where
 }
 
 /// The instance that is elected for a job.
-struct Leader<'a> {
+struct ElectedInstance<'a> {
     zk: Handle,
     job: &'a CronJob,
     term: &'a Term,
 }
 
-impl Leader<'_> {
+impl ElectedInstance<'_> {
     async fn write(&self, change: impl Fn(&mut CronStatus)) -> Result<JobNode> {
         let node = JobNode::write(self.job, self.term, change).await?;
         if let Some(time) = node.status.last_success {
