@@ -150,8 +150,8 @@ impl MemoryState {
         self.limit_tree(tree, planned, TreeLimit::own(self.reachable_tree_bytes()));
     }
 
-    /// Sets the limit of a member that does not lead. Its leader may let the tree grow, so the
-    /// reserve moves with the tree until this member is elected.
+    /// Sets the limit after the writes of another leader. That leader may let the tree grow, so the
+    /// reserve moves with the tree until this member prepares writes itself.
     pub(crate) fn limit_tree_as_learner(&mut self, tree: &Tree) {
         self.lowered_tree_bytes = u64::MAX;
         self.limit_tree_alone(tree);

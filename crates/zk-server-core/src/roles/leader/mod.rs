@@ -787,6 +787,8 @@ impl Leader {
                 return Ok(());
             }
             ctx.replica.apply_tail();
+            // The writes of the last leader must not use up the reserve for locks.
+            ctx.replica.memory.limit_tree_as_learner(&ctx.replica.tree);
             let broadcast = BroadcastState::new(ctx, self.epoch_zxid());
             self.stage = LeaderStage::Broadcast(broadcast);
             // A quorum has this server's history now, so this server needs no snapshot from another

@@ -92,6 +92,36 @@ fn locks_work_when_the_quorum_needs_a_voter_whose_fragmentation_the_tree_has_out
     ensemble.call_ok(&mut client, create_ephemeral_request("/lock"));
 }
 
+#[test]
+fn locks_work_when_a_fragmented_leader_commits_the_creates_of_its_predecessor() {
+    let mut ensemble = CoreEnsemble::new(3, 0);
+    ensemble.core_config.memory = MemoryPlan::new(1 << 20);
+    ensemble.restart_all();
+    let (leader, mut client) = ensemble.connect_to_leader();
+    let create = |number| create_with_data_request(&format!("/{number}"), &"x".repeat(20_000));
+    for number in 0..5 {
+        ensemble.call_ok(&mut client, create(number));
+    }
+    let sample = MemorySample {
+        resident_bytes: 1 << 20,
+        client_bytes: 0,
+        queued_bytes: 0,
+    };
+    for follower in ensemble.followers() {
+        ensemble.handle_input(follower, Input::MemorySampled(sample));
+        ensemble.faults.lossy_routes.insert((follower, leader));
+    }
+    ensemble.send(&mut client, create(5));
+    ensemble.run_until_idle();
+    ensemble.kill(leader);
+    ensemble.run_for(TICK * 4);
+    let (successor, mut client) = ensemble.connect_to_leader();
+    assert!(ensemble.has_node(successor, "/5"));
+    let refused = ensemble.call(&mut client, create(6));
+    assert_eq!(refused, Err(ErrorCode::QUOTA_EXCEEDED));
+    ensemble.call_ok(&mut client, create_ephemeral_request("/lock"));
+}
+
 /// Lets the first transfer to a learner fail, and the second one advance slowly for three times
 /// `syncLimit`. A follower's client sends more than the leader may retain. Returns whether all
 /// these writes are answered by then.
