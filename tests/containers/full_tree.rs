@@ -86,6 +86,12 @@ impl SmallEnsemble {
         run_command("sh", &["-c", &command], "")
     }
 
+    fn read_heap_mib(&self, id: u8) -> u64 {
+        let awk = ["awk", "/^RssAnon/ { print $2 }", "/proc/1/status"];
+        let kib = self.docker(&["exec"], id, &awk);
+        kib.trim().parse::<u64>().expect("Linux reports it") >> 10
+    }
+
     fn address(&self, id: u8) -> SocketAddr {
         let format = "--format={{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}";
         let ip = self.docker(&["inspect", format], id, &[]);
@@ -129,6 +135,16 @@ async fn leak_watches_until_disconnected(address: SocketAddr) {
         if let Err(error) = client.call(exists(&path, true)).await {
             return assert!(is_disconnect(&error), "{error}");
         }
+    }
+}
+
+/// The remaining znodes keep all pages of their size class resident.
+async fn delete_nine_of_ten(zk: &Client) {
+    let mut names = zk.children("/leak").await.unwrap().names;
+    names.retain(|name| !name.ends_with('0'));
+    for chunk in names.chunks(500) {
+        let delete = |txn: Txn, name| txn.delete(format!("/leak/{name}"));
+        chunk.iter().fold(zk.txn(), delete).await.unwrap();
     }
 }
 
@@ -256,13 +272,7 @@ async fn small_servers_survive_leaks_after_scattered_deletions() {
     zk.ensure("/leak").await.unwrap();
     for (writer, leak) in leaks.into_iter().enumerate() {
         leak_until_refused(&zk, (leak, 100), writer).await;
-        let mut names = zk.children("/leak").await.unwrap().names;
-        // The remaining znodes keep all pages of their size class resident.
-        names.retain(|name| !name.ends_with('0'));
-        for chunk in names.chunks(500) {
-            let delete = |txn: Txn, name| txn.delete(format!("/leak/{name}"));
-            chunk.iter().fold(zk.txn(), delete).await.unwrap();
-        }
+        delete_nine_of_ten(&zk).await;
     }
     // Only the reserve and the clients' share remain after these znodes.
     let large_values: Leak = |_, txn, path| txn.create(path, vec![1; 10_000]);
@@ -277,5 +287,23 @@ async fn small_servers_survive_leaks_after_scattered_deletions() {
     for id in 1..=3 {
         let state = ensemble.docker(&["inspect", "--format={{.State.Status}}"], id, &[]);
         assert_eq!(state.trim(), "running");
+    }
+}
+
+#[tokio::test]
+async fn a_restart_frees_the_fragmentation_after_scattered_deletions() {
+    let ensemble = SmallEnsemble::start();
+    let zk = ensemble.connect(1).await;
+    zk.ensure("/leak").await.unwrap();
+    leak_until_refused(&zk, LEAKS[1], 0).await;
+    delete_nine_of_ten(&zk).await;
+    let count = zk.all_children_number("/leak").await.unwrap();
+    for id in 1..=3 {
+        let before = ensemble.read_heap_mib(id);
+        ensemble.docker(&["restart", "--time=60"], id, &[]);
+        let zk = ensemble.connect(id).await;
+        assert_eq!(zk.all_children_number("/leak").await, Ok(count));
+        let after = ensemble.read_heap_mib(id);
+        assert!(after + 16 < before, "{before} MiB, then {after} MiB");
     }
 }

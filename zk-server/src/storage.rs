@@ -18,8 +18,8 @@
 )]
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, SyncSender, channel, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -113,6 +113,7 @@ pub(crate) struct StorageThread {
     /// The most bytes of the log that a learner receives, as a share of a snapshot's length.
     snapshot_size_factor: Option<f64>,
     log_read_tasks: TaskTracker,
+    finishes_last_snapshot: Arc<AtomicBool>,
     to_loop: UnboundedSender<FromStorage>,
 }
 
@@ -187,7 +188,9 @@ impl StorageThread {
             Ok(())
         })?;
         let (to_snapshots, jobs) = channel();
+        let finishes_last_snapshot = Arc::default();
         let snapshot_thread = SnapshotThread {
+            finishes_last_snapshot: Arc::clone(&finishes_last_snapshot),
             snapshots,
             config: config.storage.clone(),
             purged_at: None,
@@ -231,9 +234,15 @@ impl StorageThread {
             history,
             snapshot_size_factor: config.quorum.snapshot_size_factor,
             log_read_tasks: join.log_read_tasks.clone(),
+            finishes_last_snapshot,
             to_loop: to_loop.clone(),
         };
         Ok((storage, join))
+    }
+
+    /// Lets a snapshot continue after the end of the loop.
+    pub(crate) fn finish_last_snapshot(&self) {
+        self.finishes_last_snapshot.store(true, Relaxed);
     }
 
     /// Searches the log for a learner in the background. The answer is [`QuorumInput::LogRead`].
@@ -691,6 +700,8 @@ struct SnapshotThread {
     snapshots: SnapshotStore,
     config: StorageConfig,
     purged_at: Option<Instant>,
+    /// See [`StorageThread::finish_last_snapshot`].
+    finishes_last_snapshot: Arc<AtomicBool>,
     stats: Arc<ServerStats>,
     to_space: SyncSender<SpaceJob>,
     to_loop: UnboundedSender<FromStorage>,
@@ -726,11 +737,11 @@ impl SnapshotThread {
         }
     }
 
-    /// Writes a snapshot. Stops early if the loop ends, because the log contains the same data.
+    /// Writes a snapshot. By default it ends with the loop, because the log has the same data.
     fn write(&mut self, view: SnapshotView) -> Result<(), ServerError> {
         let start = Instant::now();
         let zxid = view.zxid;
-        let is_wanted = || !self.to_loop.is_closed();
+        let is_wanted = || !self.to_loop.is_closed() || self.finishes_last_snapshot.load(Relaxed);
         let source = reporting_source(view, &self.to_loop);
         let file = match write_snapshot(&mut self.snapshots, source, &is_wanted) {
             Err(SnapshotError::Cancelled) => return Ok(()),

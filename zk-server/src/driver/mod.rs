@@ -299,6 +299,13 @@ impl LoopState {
 
     fn begin_shutdown(&mut self, now: InputTime) {
         self.shutdown_deadline = Some(now.monotonic + SHUTDOWN_TIMEOUT);
+        if self.core.needs_final_snapshot() {
+            info!(
+                fragmentation_bytes = self.core.fragmentation_bytes(),
+                "writing a last snapshot, so that the next start frees the fragmented memory"
+            );
+            self.dispatcher.storage.finish_last_snapshot();
+        }
         self.handle_input(now, Input::BeginShutdown);
     }
 

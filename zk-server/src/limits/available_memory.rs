@@ -30,8 +30,11 @@ impl ResidentSampler {
     /// Takes no samples if the plan has only a part of the process, as in an embedded server.
     pub(crate) fn new(plan: &MemoryPlan) -> Self {
         let process_bytes = memory_limit_bytes().filter(|&bytes| bytes == plan.memory_bytes as u64);
+        let bytes_min = process_bytes.map_or(u64::MAX, |bytes| bytes / 16);
+        // The replay of the log may have built a large tree, and deleted it.
+        let has_been_large = resident_bytes().is_some_and(|bytes| bytes >= bytes_min);
         Self {
-            estimated_bytes_min: process_bytes.map_or(u64::MAX, |bytes| bytes / 16),
+            estimated_bytes_min: if has_been_large { 0 } else { bytes_min },
             next_sample_at: Duration::ZERO,
         }
     }

@@ -24,6 +24,9 @@ use crate::{
 /// A member writes its whole backlog before it can vote, however much memory it has.
 const DISK_BACKLOG_BYTES_MAX: usize = 256 << 20;
 
+/// Up to this fraction of the memory, fragmentation does not lower the limit of the tree.
+const HARMLESS_FRAGMENTATION_DIVISOR: usize = 16;
+
 #[derive(Debug)]
 pub(crate) struct MemoryState {
     shares: MemoryShares,
@@ -87,6 +90,11 @@ impl MemoryState {
 
     pub(crate) const fn fragmentation_bytes(&self) -> usize {
         self.fragmentation.bytes()
+    }
+
+    pub(crate) const fn is_fragmented(&self) -> bool {
+        let memory_bytes = self.shares.plan().memory_bytes;
+        self.fragmentation.bytes() > memory_bytes / HARMLESS_FRAGMENTATION_DIVISOR
     }
 
     /// Whether a queue to another server may grow beyond `queued_bytes`.

@@ -33,6 +33,13 @@ impl Core {
         self.replica.memory.fragmentation_bytes()
     }
 
+    /// Whether [a shutdown](crate::Input::BeginShutdown) begins a snapshot, which the caller must
+    /// finish. Otherwise the next start would replay the deletions that have fragmented the memory.
+    #[must_use]
+    pub fn needs_final_snapshot(&self) -> bool {
+        self.replica.memory.is_fragmented() && self.serves_committed_state()
+    }
+
     /// Whether a queue to another server may grow beyond `queued_bytes`.
     #[must_use]
     pub fn has_room_for_packets(&self, queued_bytes: usize) -> bool {

@@ -194,6 +194,9 @@ impl Core {
                 CoreMode::Member(member) => member.on_flushed(&mut self.replica, zxid, now),
             },
             Input::BeginShutdown => {
+                if self.needs_final_snapshot() {
+                    self.replica.begin_snapshot();
+                }
                 self.replica.is_shutting_down = true;
                 if self.replica.is_awaiting_leader() {
                     self.replica.disconnect_clients(DisconnectCause::NoLeader);

@@ -147,6 +147,17 @@ fn writes_wait_while_the_disk_has_used_its_share() {
 }
 
 #[test]
+fn only_a_fragmented_server_begins_a_snapshot_when_it_stops() {
+    for (fragmentation_bytes, expected) in [(1_000_000, false), (1_100_000, true)] {
+        let (mut harness, _) = harness_with_znodes(16_000_000);
+        sample(&mut harness, fragmentation_bytes, 0);
+        harness.handle_input(Input::BeginShutdown);
+        let is_snapshot = |effect: &Effect| matches!(effect, Effect::Snapshot(_));
+        assert_eq!(harness.take_effects().iter().any(is_snapshot), expected);
+    }
+}
+
+#[test]
 fn the_tree_does_not_grow_into_memory_that_fragmentation_has_taken() {
     let (mut harness, client) = harness_with_znodes(10_000_000);
     sample(&mut harness, 5_200_000, 0);
