@@ -6,7 +6,7 @@ use futures::future::{join_all, try_join_all};
 use zk_client::{Acl, Client, ErrorKind, Id, Perms, Txn};
 use zk_testkit::raw::{AsyncRawClient, exists, is_disconnect};
 
-use crate::common::{image_name, run_cleanup_command, run_command, wait_until};
+use crate::common::{WAIT_TIMEOUT, image_name, run_cleanup_command, run_command, wait_until};
 
 const SERVERS: &str = "ZOO_SERVERS=server.1=zk1:2888:3888;2181 server.2=zk2:2888:3888;2181 \
                        server.3=zk3:2888:3888;2181";
@@ -100,7 +100,11 @@ impl SmallEnsemble {
 
     async fn connect(&self, id: u8) -> Client {
         let address = self.address(id).to_string();
-        Client::connect(&address).await.expect("the server runs")
+        // The server may have to load a snapshot first.
+        let builder = Client::builder()
+            .servers(address)
+            .connect_timeout(WAIT_TIMEOUT);
+        builder.connect().await.expect("the server runs")
     }
 }
 
