@@ -231,23 +231,20 @@ async fn a_client_with_too_many_unread_events_is_disconnected() {
     lazy.call_ok(add_watch).await.unwrap();
     let mut busy = open_session(server.local_addr()).await;
     let long = "x".repeat(30_000);
-    let fill = async {
-        for number in 0.. {
-            let path = format!("/{long}{number}");
-            busy.call_ok(create_request(&path, b"")).await.unwrap();
-            let request = Request::Delete { path, version: -1 };
-            busy.call_ok(request).await.unwrap();
-            if number % 10 == 0 {
-                let cons = send_four_letter_word(server.local_addr(), "cons").await;
-                if cons.matches("sid=").count() == 1 {
-                    return;
-                }
+    for number in 0.. {
+        // The events then have 60 MB, far more than the limit and the buffers of the sockets.
+        assert!(number < 1_000, "the server keeps the lazy client");
+        let path = format!("/{long}{number}");
+        busy.call_ok(create_request(&path, b"")).await.unwrap();
+        let request = Request::Delete { path, version: -1 };
+        busy.call_ok(request).await.unwrap();
+        if number % 10 == 0 {
+            let cons = send_four_letter_word(server.local_addr(), "cons").await;
+            if cons.matches("sid=").count() == 1 {
+                break;
             }
         }
-    };
-    timeout(WAIT_MAX, fill)
-        .await
-        .expect("the server disconnects the lazy client");
+    }
     while lazy.receive_frame().await.unwrap().is_some() {}
     let response = busy.call_ok(get_data("/")).await.unwrap();
     assert!(matches!(response, Response::Data(..)));
