@@ -173,6 +173,24 @@ impl TxnDraft<'_> {
 }
 
 impl TreeModel {
+    /// Whether a child of this znode has ever had a lower sequence number than the older child
+    /// before it. A server refuses a take in that state, and the model performs it.
+    #[must_use]
+    pub fn had_children_out_of_sequence(&self, parent: &str) -> bool {
+        let number_of = |(path, _): &(String, _)| {
+            let digits = sequence_of(path).copied();
+            digits.filter(|digits| digits.iter().all(u8::is_ascii_digit))
+        };
+        let history = self.nodes.get(parent).into_iter();
+        let changes = history.flat_map(|history| &history.child_changes);
+        changes.rev().any(|&(zxid, ..)| {
+            let children = self.ordered_children_at(parent, zxid);
+            let numbers = Vec::from_iter(children.iter().map(number_of));
+            let mut pairs = numbers.windows(2);
+            pairs.any(|pair| matches!(pair, [Some(before), Some(own)] if own < before))
+        })
+    }
+
     pub(super) fn list(&self, list: &List, parent: &NodeState, zxid: Zxid) -> Result<Response> {
         let (has_stats, has_data) = list.content.unwrap_or_default();
         let mut reply = ListWithData {

@@ -22,7 +22,7 @@ use zk_proto::{Acl, Id, Perms, SessionId, Stat, StatPersisted, Zxid};
 pub use choose::{choose_extended_op, choose_extended_read};
 pub use read::{normalize_error, normalize_response};
 pub use replies::ExpectedReplies;
-pub use write::TxnContext;
+pub use write::{TxnContext, failed_multi_results};
 
 /// The tree, and the open sessions.
 #[derive(Debug, Clone)]

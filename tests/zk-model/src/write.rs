@@ -154,6 +154,16 @@ impl TreeModel {
     }
 }
 
+/// The results of a multi whose operation with this index has failed.
+#[must_use]
+pub fn failed_multi_results(op_count: usize, index: usize, code: ErrorCode) -> Vec<MultiResult> {
+    let error = MultiResult::Error;
+    let mut results = vec![error(ErrorCode::OK); index];
+    results.push(error(code));
+    results.resize(op_count, error(ErrorCode::RUNTIME_INCONSISTENCY));
+    results
+}
+
 impl<'a> TxnDraft<'a> {
     pub(super) fn new(model: &'a TreeModel, context: TxnContext) -> Self {
         Self {
@@ -253,11 +263,7 @@ impl<'a> TxnDraft<'a> {
                     self.states.clear();
                     self.child_changes.clear();
                     self.changes.clear();
-                    let error = MultiResult::Error;
-                    let mut refused = vec![error(ErrorCode::OK); results.len()];
-                    refused.push(error(code));
-                    refused.resize(ops.len(), error(ErrorCode::RUNTIME_INCONSISTENCY));
-                    return refused;
+                    return failed_multi_results(ops.len(), results.len(), code);
                 }
             }
         }

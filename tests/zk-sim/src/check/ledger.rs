@@ -1,10 +1,10 @@
 //! The ledger: the one history of transactions, and the result that each of them must have.
 
 use bytes::{Bytes, BytesMut};
-use zk_model::{TxnContext, normalize_error, normalize_response};
+use zk_model::{TreeModel, TxnContext, failed_multi_results, normalize_error, normalize_response};
 use zk_proto::{
-    ErrorCode, OpCode, Reader, Record as _, Request, Response, SessionId, Txn, TxnHeader,
-    TxnRecord, Xid, Zxid,
+    ErrorCode, ExtendedOp, MultiOp, MultiResult, OpCode, Reader, Record as _, Request, Response,
+    SessionId, Txn, TxnHeader, TxnRecord, Xid, Zxid,
 };
 
 use super::members::MembershipHistory;
@@ -205,6 +205,7 @@ impl InvariantChecker {
                 self.coverage.record_hit(CoveragePoint::TreeFull);
                 Err(ErrorCode::QUOTA_EXCEEDED)
             }
+            (_, request) if let Some(result) = refused_take(&self.model, request, txn) => result,
             (_, request) => {
                 let result = self.model.write(request, context);
                 result.map(|mut response| {
@@ -299,12 +300,58 @@ fn rejection_code(txn: &Txn, request: &Request, members: &MembershipHistory) -> 
         }
         Txn::Error(code) => Some(normalize_error(code)),
         // An extended write that stands alone becomes a multi too.
-        Txn::Multi(ref parts) if matches!(request, Request::Extended(_)) => match parts[..] {
-            [(_, Txn::Error(code))] => Some(normalize_error(code)),
-            _ => None,
-        },
+        Txn::Multi(_) if matches!(request, Request::Extended(_)) => {
+            failed_part(txn).map(|(_, code)| code)
+        }
         _ => None,
     }
+}
+
+/// The result of a request with a take that the leader has refused, if it was allowed to.
+///
+/// The leader decides by its tree, which lacks the outstanding changes. The model does not know how
+/// many those were, so it accepts the refusal if the children were out of sequence at any time.
+fn refused_take(model: &TreeModel, request: &Request, txn: &Txn) -> Option<ReplyResult> {
+    let (index, code) = failed_part(txn).filter(|&(_, code)| code == ErrorCode::NOT_EMPTY)?;
+    let may_fail = |op: &ExtendedOp| {
+        matches!(op, ExtendedOp::Take(_)) && model.had_children_out_of_sequence(op.path())
+    };
+    match request {
+        Request::Extended(op) if may_fail(op) => Some(Err(code)),
+        Request::Multi(ops) if matches!(ops.get(index)?, MultiOp::Extended(op) if may_fail(op)) => {
+            let results = failed_multi_results(ops.len(), index, code);
+            Some(Ok(Response::Multi(results)))
+        }
+        _ => None,
+    }
+}
+
+/// The index and the error of the operation at which the transaction of a multi has failed.
+fn failed_part(txn: &Txn) -> Option<(usize, ErrorCode)> {
+    let Txn::Multi(parts) = txn else {
+        return None;
+    };
+    parts
+        .iter()
+        .enumerate()
+        .find_map(|(index, part)| match *part {
+            (_, Txn::Error(code)) => Some((index, normalize_error(code))),
+            _ => None,
+        })
+}
+
+/// The index and the error of the operation at which the reply to a multi says that it has failed.
+fn failed_result(response: &Response) -> Option<(usize, ErrorCode)> {
+    let Response::Multi(results) = response else {
+        return None;
+    };
+    results
+        .iter()
+        .enumerate()
+        .find_map(|(index, result)| match *result {
+            MultiResult::Error(code) if code != ErrorCode::OK => Some((index, code)),
+            _ => None,
+        })
 }
 
 /// Checks that a transaction makes the changes that the request and its reply describe.
@@ -313,6 +360,9 @@ fn check_txn_matches_request(
     response: &Response,
     txn: &Txn,
 ) -> Result<(), String> {
+    if failed_part(txn) != failed_result(response) {
+        return Err(format!("the result of {request:?} must be {response:?}"));
+    }
     let is_selected = match (request, response, txn) {
         (
             Request::Create(_),
