@@ -142,8 +142,8 @@ check_new_seeds() {
     install_kerberos_headers
     # These options reuse the build of the suites.
     cargo build --quiet --locked --profile suites --workspace --features suites,release-features --bin zk-sim
-    "${simulator[@]}" --seeds "$seed..$((seed + 100))" | tail -n 30
-    "${simulator[@]}" --seeds "$seed..$((seed + 200))" --recipes | tail -n 30
+    "${simulator[@]}" --seeds "$seed..$((seed + 100))"
+    "${simulator[@]}" --seeds "$seed..$((seed + 200))" --recipes
 }
 
 check_soak() {
