@@ -14,11 +14,11 @@ use super::reconfig::{incremental_reconfig, read_membership, send_reconfig, vote
 use super::securing::prepare_curl;
 use crate::common::{WAIT_MAX, connect, create_persistent, run_command, wait_for_value};
 
-const SUPER_USER: &str = "-HAuthorization: digest super:golden";
+pub(super) const SUPER_USER: &str = "-HAuthorization: digest super:golden";
 const RATE_LIMIT_KEY: &str = "admin.rateLimiterIntervalInMS";
 
 /// Calls an admin command, and returns the status and the body.
-fn curl(ensemble: &Ensemble, sid: u8, command: &str, args: &[&str]) -> (u16, String) {
+pub(super) fn curl(ensemble: &Ensemble, sid: u8, command: &str, args: &[&str]) -> (u16, String) {
     let mut curl = Command::new("curl");
     let mut scheme = "http";
     if ensemble.directory().join("admin.crt").exists() {

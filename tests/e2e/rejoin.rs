@@ -3,9 +3,10 @@
 use std::ops::Range;
 
 use zk_proto::{CreateMode, MultiOp, Request};
-use zk_testkit::raw::{create, create_op, exists};
+use zk_testkit::raw::{RawClient, create, create_op, exists};
 use zk_tests::{Ensemble, EnsembleSettings, ServerKind, wait_until};
 
+use super::admin_restore::{SUPER_USER, curl};
 use crate::common::{WAIT_MAX, connect, create_persistent, txn_log_contains};
 
 const ZNODE_BYTES: usize = 900;
@@ -88,6 +89,62 @@ fn a_killed_leader_cuts_its_uncommitted_end_and_receives_the_difference() {
     let mut client = connect(ensemble.address(old));
     assert!(client.call_ok(exists("/124-99", false)).is_ok());
     assert!(client.call_ok(exists("/lost", false)).is_err());
+}
+
+#[test]
+fn a_member_whose_snapshot_has_its_last_transaction_keeps_its_files() {
+    let (mut ensemble, leader, _client) = start_with_snapshots_of_last_txn();
+    for sid in ensemble.other_sids(leader).into_iter().chain([leader]) {
+        assert_eq!(ensemble.stop(sid), Some(0));
+        ensemble.spawn(sid);
+        ensemble.wait_until_all_serve(WAIT_MAX);
+    }
+    for sid in ensemble.sids() {
+        assert_eq!(count_lines(&ensemble, sid, "replaced the history"), 0);
+        assert!(txn_log_contains(&ensemble, sid, b"/before-snapshot"));
+    }
+}
+
+#[test]
+fn a_member_that_is_truncated_to_its_snapshot_keeps_its_files() {
+    let (mut ensemble, old, mut client) = start_with_snapshots_of_last_txn();
+    let others = ensemble.other_sids(old);
+    ensemble.links().partition(&[old], &others);
+    let lost = create("/lost", None, CreateMode::Persistent);
+    client.send(&[lost]).unwrap();
+    wait_until("the leader logs /lost", WAIT_MAX, || {
+        txn_log_contains(&ensemble, old, b"/lost")
+    });
+    ensemble.kill(old);
+    ensemble.links().cut(&[old], &others);
+    ensemble.wait_until_serving(&others, WAIT_MAX);
+    ensemble.links().heal();
+
+    ensemble.spawn(old);
+    ensemble.wait_until_all_serve(WAIT_MAX);
+    assert_eq!(count_lines(&ensemble, old, "removed the transactions"), 1);
+    assert_eq!(count_lines(&ensemble, old, "replaced the history"), 0);
+    assert!(txn_log_contains(&ensemble, old, b"/before-snapshot"));
+}
+
+/// Returns a quiet ensemble, its leader, and a client of the leader.
+fn start_with_snapshots_of_last_txn() -> (Ensemble, u8, RawClient) {
+    let settings = EnsembleSettings::new(&[ServerKind::Ours; 3])
+        .with_faulty_links()
+        .with_admin_server();
+    let mut ensemble = Ensemble::start(&settings);
+    let leader = ensemble.wait_until_all_serve(WAIT_MAX);
+    let mut client = connect(ensemble.address(leader));
+    create_persistent(&mut client, "/before-snapshot", None);
+    let last_zxid = |sid| ensemble.status(sid).map(|status| status.zxid);
+    for sid in ensemble.sids() {
+        wait_until("the member has the last transaction", WAIT_MAX, || {
+            last_zxid(sid) == last_zxid(leader)
+        });
+        let (status, body) = curl(&ensemble, sid, "snapshot?streaming=false", &[SUPER_USER]);
+        assert_eq!(status, 200, "{body}");
+    }
+    (ensemble, leader, client)
 }
 
 /// Creates the znodes of these multis through a member, and waits until it has applied them.

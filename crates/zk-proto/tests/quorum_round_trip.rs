@@ -160,10 +160,16 @@ fn any_leader_packet() -> impl Strategy<Value = FromLeader> {
                 common,
                 active_config
             }),
-        (any_zxid(), option::of(".{1,20}")).prop_map(|(zxid, active_config)| FromLeader::Snap {
-            zxid,
-            active_config
-        }),
+        (
+            any_zxid(),
+            option::of(any_txn_header()),
+            option::of(".{1,20}")
+        )
+            .prop_map(|(zxid, last_txn, active_config)| FromLeader::Snap {
+                zxid,
+                last_txn,
+                active_config
+            }),
         (any_zxid(), ".{0,20}").prop_map(|(zxid, config)| FromLeader::NewLeader { zxid, config }),
         Just(FromLeader::UpToDate),
         (any_zxid(), any_data()).prop_map(|(zxid, record)| FromLeader::Proposal { zxid, record }),

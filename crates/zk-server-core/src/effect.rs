@@ -14,7 +14,7 @@ use zk_proto::quorum::{
 };
 use zk_proto::{
     ConnectResponse, ErrorCode, EventType, ReplyHeader, Response, ServerId, SessionId,
-    SnapshotSession, WatcherEvent, Zxid,
+    SnapshotSession, TxnHeader, WatcherEvent, Zxid,
 };
 
 use crate::membership::KnownMemberships;
@@ -315,6 +315,9 @@ pub enum QuorumEffect {
         link: QuorumLink,
         /// The last transaction in the snapshot.
         zxid: Zxid,
+        /// Its header, if the leader has sent it. The caller stores it with the snapshot, and
+        /// reports it in each state that ends there.
+        last_txn: Option<TxnHeader>,
         /// The tag that takes effect together with the snapshot. `None` keeps the present one.
         tag: Option<HistoryTag>,
     },

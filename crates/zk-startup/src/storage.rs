@@ -66,12 +66,14 @@ pub fn push_storage_job(jobs: &mut Vec<ServerJob>, effect: Effect) {
         }
         Effect::Quorum(QuorumEffect::ReceiveSnapshot {
             zxid,
+            last_txn,
             tag,
             lost_zxid,
             tree,
             ..
         }) => StorageJob::ReceiveSnapshot {
             zxid,
+            last_txn,
             tag,
             lost_zxid,
             tree,

@@ -167,6 +167,7 @@ enum LogGapError {
 /// Adds the facts that only storage knows to a recovered state.
 pub(crate) fn complete_state(state: &mut RecoveredState, report: &RecoveryReport) {
     state.committed_zxid = report.committed_zxid;
+    state.last_txn = state.last_txn.or(report.snapshot_txn);
     state.recovery_size = RecoverySize {
         snapshot_bytes: match report.from {
             RecoveredFrom::Snapshot { bytes, .. } => bytes,

@@ -46,7 +46,7 @@ pub struct TxnCursor {
     /// The first transaction to return. It was read to find the start.
     first_txn: Option<LocatedTxn>,
     start: Zxid,
-    /// The header of `start`, if the log contains it.
+    /// The header of `start`, if the files contain it.
     start_header: Option<TxnHeader>,
     flushed: Zxid,
     is_done: bool,
@@ -118,13 +118,14 @@ impl HistoryReader {
             Some(newest) => newest,
             None => return Err(HistoryError::TooOld { from, oldest }),
         };
-        txns.start_header = txns.start_header.filter(|header| header.zxid == txns.start);
+        let mut headers = txns.start_header.into_iter().chain(milestones.snapshot_txn);
+        txns.start_header = headers.find(|header| header.zxid == txns.start);
         txns.sequence = TxnSequence::new(txns.start, [&snapshots[..], &txns.epoch_ends].concat());
         Ok(txns)
     }
 
     /// Checks that the log can bring a learner with `from` up to `flushed`. Returns the header of
-    /// the [start](TxnCursor::start_zxid), if the log contains that transaction.
+    /// the [start](TxnCursor::start_zxid), if the files contain it.
     ///
     /// # Errors
     /// As for [`txns_after`](Self::txns_after), and [`HistoryError::TooLong`] if the transactions

@@ -44,7 +44,10 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use zk_proto::{Acl, LOG_HEADER_BYTES, SnapshotNode, SnapshotSession, TxnRecord, Zxid};
+use zk_proto::{
+    Acl, LOG_HEADER_BYTES, Reader, Record as _, SnapshotNode, SnapshotSession, TxnHeader,
+    TxnRecord, Zxid,
+};
 
 use crate::directories::DataDirectories;
 use crate::error::IoContext;
@@ -148,6 +151,9 @@ pub trait RecoverySink {
 pub struct RecoveryReport {
     /// The state to which recovery applied the logs.
     pub from: RecoveredFrom,
+    /// The header of the last transaction in the snapshot, if the files that were read contain it.
+    /// They do if the history ends there, unless Apache's leader or a restore made the snapshot.
+    pub snapshot_txn: Option<TxnHeader>,
     /// The newest transaction. It is the snapshot's zxid if no transaction follows the snapshot.
     pub last_zxid: Zxid,
     /// The newest transaction that is known to be committed. Later ones may be committed too.
@@ -225,6 +231,7 @@ pub(crate) fn recover(
     let (mut mark_file, marked) = open_flushed_mark(dirs, logs.is_empty())?;
     sink.set_committed(mark_file.milestones.committed_zxid);
     let ReplayedLogs {
+        snapshot_txn,
         last,
         txns,
         log_bytes,
@@ -291,6 +298,7 @@ pub(crate) fn recover(
     let from = accept_empty_if_initialized(dirs, from)?;
     let report = RecoveryReport {
         from,
+        snapshot_txn,
         last_zxid: last,
         committed_zxid: mark_file.milestones.committed_zxid,
         quarantine: None,
@@ -304,6 +312,7 @@ pub(crate) fn recover(
 
 /// The result of [`replay_logs`].
 pub(crate) struct ReplayedLogs {
+    snapshot_txn: Option<TxnHeader>,
     last: Zxid,
     txns: u64,
     log_bytes: u64,
@@ -337,6 +346,7 @@ pub(crate) fn replay_logs(
     if flushed.is_none_or(|mark| logs.iter().any(|log| log.zxid > mark.log)) {
         // Apache's server may have changed the history since the mark was written.
         milestones.epoch_ends.clear();
+        milestones.snapshot_txn = None;
         gapless_after = None;
     }
     let mut reached = milestones.epoch_ends.clone();
@@ -344,6 +354,8 @@ pub(crate) fn replay_logs(
     reached.extend(unreadable_snapshots.iter().map(|file| file.zxid));
     let mut replay = LogReplay {
         sink,
+        base,
+        snapshot_txn: milestones.snapshot_txn.filter(|header| header.zxid == base),
         history: TxnSequence::new(base, reached),
         txns: 0,
         log_bytes: 0,
@@ -399,6 +411,7 @@ pub(crate) fn replay_logs(
         milestones.epoch_ends.extend(replay.epoch_ends);
     }
     Ok(ReplayedLogs {
+        snapshot_txn: replay.snapshot_txn,
         last,
         txns,
         log_bytes,
@@ -856,6 +869,9 @@ impl LogRemainder {
 /// Applies the transactions of the logs in order.
 struct LogReplay<'a, R> {
     sink: &'a mut R,
+    /// The last transaction in the snapshot, and its header once that is known.
+    base: Zxid,
+    snapshot_txn: Option<TxnHeader>,
     /// The transactions after the snapshot. It detects gaps and repetitions.
     history: TxnSequence,
     txns: u64,
@@ -877,6 +893,9 @@ impl<R: RecoverySink> LogReplay<'_, R> {
     fn apply_entry(&mut self, log: &DataFile, entry: &ScannedEntry) -> Result<Zxid, RecoverError> {
         self.last_entry_offset = entry.offset;
         let zxid = checked_entry_zxid(log, entry)?;
+        if zxid == self.base {
+            self.snapshot_txn = TxnHeader::decode(&mut Reader::new(&entry.body)).ok();
+        }
         let previous = self.history.last_zxid();
         match self.history.push_if_next(zxid, entry) {
             TxnOrder::Next => {}

@@ -78,7 +78,7 @@ impl RestoreTarget {
         member_files.history.tag = Some(HistoryTag::new(id, HistoryStage::Unreplicated));
         let text = format!("a restore began the history {id} at {zxid}");
         let reason = has_data.then(|| QuarantineReason::new(QuarantineKind::Overwritten, text));
-        intent::install_snapshot(&self.dirs, zxid, member_files, reason.as_ref())?;
+        intent::install_snapshot(&self.dirs, zxid, None, member_files, reason.as_ref())?;
         Ok(())
     }
 

@@ -25,8 +25,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use zk_proto::Zxid;
 use zk_proto::quorum::{EnsembleConfig, HistoryStatus, HistoryTag};
+use zk_proto::{TxnHeader, Zxid};
 
 use crate::quarantine::QuarantineReason;
 use crate::truncate::truncate_tail;
@@ -109,6 +109,8 @@ pub enum StorageJob<V, T> {
     ReceiveSnapshot {
         /// The zxid of the snapshot.
         zxid: Zxid,
+        /// The header of the transaction `zxid`, if the leader has sent it.
+        last_txn: Option<TxnHeader>,
         /// The tag that takes effect together with the snapshot. `None` keeps the present one.
         tag: Option<HistoryTag>,
         /// A committed transaction of this server that the snapshot is known to lack.
@@ -373,6 +375,7 @@ impl<H: WorkerHost> StorageWorker<H> {
             StorageJob::Truncate { target, tree } => return self.truncate(target, tree),
             StorageJob::ReceiveSnapshot {
                 zxid,
+                last_txn,
                 tag,
                 lost_zxid,
                 tree,
@@ -381,7 +384,7 @@ impl<H: WorkerHost> StorageWorker<H> {
                 if let Some(lost) = lost_zxid {
                     self.record_lost_txn(lost);
                 }
-                self.begin_snapshot(zxid, tag)?;
+                self.begin_snapshot(zxid, last_txn, tag)?;
             }
             StorageJob::InstallSnapshot => return self.install_snapshot(),
             StorageJob::AbandonSnapshot => return self.abandon_snapshot(),
@@ -480,9 +483,15 @@ impl<H: WorkerHost> StorageWorker<H> {
         Ok(self.finish_reload(state, recovered))
     }
 
-    fn begin_snapshot(&mut self, zxid: Zxid, tag: Option<HistoryTag>) -> Result<(), JobError> {
+    fn begin_snapshot(
+        &mut self,
+        zxid: Zxid,
+        last_txn: Option<TxnHeader>,
+        tag: Option<HistoryTag>,
+    ) -> Result<(), JobError> {
         let mut sink = self.host.new_sink();
         let mut install = self.take_storage()?.receive_snapshot(zxid, &mut sink)?;
+        install.set_last_txn(last_txn);
         if let Some(tag) = tag {
             install.set_tag(tag);
         }

@@ -58,6 +58,9 @@ pub enum FromLeader {
     Snap {
         /// The last transaction that the snapshot contains completely.
         zxid: Zxid,
+        /// The header of that transaction. With it, the learner can take part in a later DIFF
+        /// before it has logged a transaction. Apache's servers neither send nor read this.
+        last_txn: Option<TxnHeader>,
         /// The active membership, as in [`Diff`](Self::Diff).
         active_config: Option<String>,
     },
@@ -194,9 +197,10 @@ impl Record for FromLeader {
                 }
             }
             kind::SNAP => {
-                let (_, active_config) = decode_sync_start(packet.data.as_ref())?;
+                let (last_txn, active_config) = decode_sync_start(packet.data.as_ref())?;
                 Self::Snap {
                     zxid,
+                    last_txn,
                     active_config,
                 }
             }
@@ -286,8 +290,9 @@ impl Record for FromLeader {
             } => put_sync_start(out, kind::TRUNC, *zxid, *common, active_config.as_deref()),
             Self::Snap {
                 zxid,
+                last_txn,
                 active_config,
-            } => put_sync_start(out, kind::SNAP, *zxid, None, active_config.as_deref()),
+            } => put_sync_start(out, kind::SNAP, *zxid, *last_txn, active_config.as_deref()),
             Self::NewLeader { zxid, config } if config.is_empty() => {
                 put(kind::NEW_LEADER, *zxid, None);
             }

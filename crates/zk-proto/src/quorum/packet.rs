@@ -276,6 +276,7 @@ mod tests {
     #[test]
     fn bytes_after_a_snap_packet_are_kept() {
         let snap = FromLeader::Snap {
+            last_txn: None,
             zxid: Zxid(9),
             active_config: None,
         };

@@ -21,7 +21,7 @@ const DIGESTS_MAX: usize = 1024;
 #[derive(Debug, Clone)]
 pub(crate) struct AppliedHistory {
     pub(crate) recent: RecentTxns,
-    /// The header of the last applied transaction. `None` if only a snapshot contains it.
+    /// The header of the last applied transaction. `None` if the files do not contain it.
     last_txn: Option<TxnHeader>,
     digests: VecDeque<DigestSample>,
 }

@@ -146,7 +146,8 @@ pub struct RecoveredState {
     pub sessions: BTreeMap<SessionId, i32>,
     /// The last transaction in the log, which may be in the tail.
     pub last_zxid: Zxid,
-    /// The header of the last applied transaction, if the log contains it.
+    /// The header of the last applied transaction. If the snapshot contains that transaction, the
+    /// code that reads the files sets this field.
     pub last_txn: Option<TxnHeader>,
     /// The membership before the last applied reconfig. It is still the active one if that
     /// reconfig is not committed.
@@ -461,9 +462,6 @@ impl LogReplay {
     pub fn replay(&mut self, record: &TxnRecord) -> Result<(), RecoveryError> {
         let header = &record.header;
         let (after, seen) = (self.last_zxid(), header.zxid);
-        if seen == self.snapshot_zxid {
-            self.recovered.last_txn = Some(*header);
-        }
         if seen <= self.snapshot_zxid {
             return Ok(());
         }

@@ -17,13 +17,13 @@
 //! | 5. Write the id, the epochs and the flushed mark | repeats steps 4 to 6 |
 //! | 6. Remove the intent | as in step 5, or uses the new history |
 
-use zk_proto::{DecodeError, Reader, Record, Writer, Zxid};
+use zk_proto::{DecodeError, Reader, Record, TxnHeader, Writer, Zxid};
 
 use super::{ChangeIntent, HistoryChange, MemberFiles, remove_files};
 use crate::directories::DataDirectories;
 use crate::error::IoContext;
 use crate::log::flushed_mark::{FlushedMark, MarkFile, read_committed_zxid};
-use crate::log::milestones::HistoryMilestones;
+use crate::log::milestones::{HistoryMilestones, decode_optional_header, encode_optional_header};
 use crate::quarantine::{self, CopyId, QuarantineReason};
 use crate::{IoError, IoOp, QuarantineKind, RecoverError, atomic, history_files, names};
 
@@ -31,6 +31,8 @@ use crate::{IoError, IoOp, QuarantineKind, RecoverError, atomic, history_files, 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Installation {
     pub(super) zxid: Zxid,
+    /// See [`HistoryMilestones::snapshot_txn`].
+    pub(super) snapshot_txn: Option<TxnHeader>,
     /// The newest transaction of the new history that is known to be committed.
     pub(super) committed_zxid: Zxid,
     /// The copy that receives the old files. `None` if they are redundant.
@@ -46,6 +48,7 @@ pub(crate) struct Installation {
 pub(crate) fn install_snapshot(
     dirs: &DataDirectories,
     zxid: Zxid,
+    snapshot_txn: Option<TxnHeader>,
     member_files: MemberFiles,
     reason: Option<&QuarantineReason>,
 ) -> Result<Option<CopyId>, RecoverError> {
@@ -60,6 +63,7 @@ pub(crate) fn install_snapshot(
     };
     let change = HistoryChange::Install(Installation {
         zxid,
+        snapshot_txn,
         committed_zxid,
         copy,
         member_files,
@@ -117,6 +121,7 @@ impl Installation {
         let (mut mark_file, _) = MarkFile::open(&*dirs.fs, &dirs.log_dir)?;
         mark_file.milestones = HistoryMilestones {
             committed_zxid: self.committed_zxid,
+            snapshot_txn: self.snapshot_txn,
             ..HistoryMilestones::default()
         };
         Ok(mark_file.write_final_mark(FlushedMark::of_snapshot(self.zxid))?)
@@ -136,14 +141,17 @@ impl Installation {
     }
 }
 
-/// Layout: long zxid, long committed zxid, bool has copy, the copy if there is one, member files.
+/// Layout: long zxid, the optional header, long committed zxid, bool has copy, the copy if there is
+/// one, member files.
 impl Record for Installation {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let zxid = Zxid(reader.i64()?);
+        let snapshot_txn = decode_optional_header(reader)?;
         let committed_zxid = Zxid(reader.i64()?);
         let copy = reader.bool()?.then(|| CopyId::decode(reader));
         Ok(Self {
             zxid,
+            snapshot_txn,
             committed_zxid,
             copy: copy.transpose()?,
             member_files: MemberFiles::decode(reader)?,
@@ -152,6 +160,7 @@ impl Record for Installation {
 
     fn encode(&self, out: &mut impl Writer) {
         out.put_long(self.zxid.0);
+        encode_optional_header(self.snapshot_txn, out);
         out.put_long(self.committed_zxid.0);
         out.put_bool(self.copy.is_some());
         if let Some(copy) = self.copy {

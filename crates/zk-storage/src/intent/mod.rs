@@ -334,12 +334,14 @@ mod tests {
             })),
             HistoryChange::Install(Installation {
                 zxid,
+                snapshot_txn: None,
                 committed_zxid: Zxid::ZERO,
                 copy: None,
                 member_files: MemberFiles::default(),
             }),
             HistoryChange::Install(Installation {
                 zxid,
+                snapshot_txn: None,
                 committed_zxid: Zxid(5),
                 copy: Some(CopyId {
                     number: 7,

@@ -2,10 +2,11 @@
 //! stores them, so they cost no write of their own.
 //!
 //! ```text
-//! milestones = long committed, long gapless after, int n, long epoch end[n]
+//! milestones = long committed, long gapless after, int n, long epoch end[n],
+//!              bool has header, the header of the received snapshot's transaction
 //! ```
 
-use zk_proto::{DecodeError, Reader, Writer, Zxid};
+use zk_proto::{DecodeError, Reader, Record as _, TxnHeader, Writer, Zxid};
 
 /// Only this many of the newest epoch ends are stored. They must fit into one sector.
 const EPOCH_ENDS_MAX: usize = 48;
@@ -20,6 +21,9 @@ pub(crate) struct HistoryMilestones {
     /// The last transactions before changes of the epoch, oldest first. The first transaction of an
     /// epoch can follow any zxid, so the logs alone do not show that the end of an epoch is lost.
     pub(crate) epoch_ends: Vec<Zxid>,
+    /// The last transaction in the leader's snapshot with which this history begins. No log
+    /// contains it, and two servers need its header to confirm that their histories match.
+    pub(crate) snapshot_txn: Option<TxnHeader>,
 }
 
 impl HistoryMilestones {
@@ -40,6 +44,7 @@ impl HistoryMilestones {
         };
         self.gapless_after = self.gapless_after.min(last);
         self.epoch_ends.retain(|&end| end < last);
+        self.snapshot_txn = self.snapshot_txn.filter(|header| header.zxid <= last);
     }
 
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
@@ -51,6 +56,7 @@ impl HistoryMilestones {
         for end in newest {
             out.put_long(end.0);
         }
+        encode_optional_header(self.snapshot_txn, out);
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
@@ -58,8 +64,26 @@ impl HistoryMilestones {
             committed_zxid: Zxid(reader.i64()?),
             gapless_after: Zxid(reader.i64()?),
             epoch_ends: reader.vec(size_of::<i64>(), |reader| reader.i64().map(Zxid))?,
+            snapshot_txn: decode_optional_header(reader)?,
         })
     }
+}
+
+/// Layout: bool has header, the header if there is one.
+pub(crate) fn encode_optional_header(header: Option<TxnHeader>, out: &mut impl Writer) {
+    out.put_bool(header.is_some());
+    if let Some(header) = header {
+        header.encode(out);
+    }
+}
+
+pub(crate) fn decode_optional_header(
+    reader: &mut Reader<'_>,
+) -> Result<Option<TxnHeader>, DecodeError> {
+    reader
+        .bool()?
+        .then(|| TxnHeader::decode(reader))
+        .transpose()
 }
 
 #[cfg(test)]

@@ -64,6 +64,7 @@ pub(crate) fn recover_or_quarantine(
     *dirs.pending_repair() = Some(PendingRepair::plan(dirs, &corruption));
     let report = RecoveryReport {
         from: RecoveredFrom::Empty,
+        snapshot_txn: None,
         last_zxid: Zxid::ZERO,
         committed_zxid: Zxid::ZERO,
         quarantine: None,

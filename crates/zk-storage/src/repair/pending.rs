@@ -54,7 +54,7 @@ impl PendingRepair {
             current_epoch: Some(0),
             history: self.history,
         };
-        intent::install_snapshot(dirs, Zxid::ZERO, member_files, Some(&self.reason))?;
+        intent::install_snapshot(dirs, Zxid::ZERO, None, member_files, Some(&self.reason))?;
         Ok(())
     }
 }

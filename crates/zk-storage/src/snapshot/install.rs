@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{HistoryTag, SNAPSHOT_SIGNATURE};
-use zk_proto::{Record, Writer, Zxid};
+use zk_proto::{Record, TxnHeader, Writer, Zxid};
 
 use super::body::{BodyDecoder, DecodeProgress};
 use super::writer::SnapshotFileWriter;
@@ -35,6 +35,8 @@ const WRITE_BUFFER_BYTES: usize = 1 << 20;
 pub struct SnapshotInstall {
     dirs: Arc<DataDirectories>,
     zxid: Zxid,
+    /// The header of the transaction `zxid`, if the leader has sent it.
+    last_txn: Option<TxnHeader>,
     /// The tag of the leader's history, if it replaces the present one.
     tag: Option<HistoryTag>,
     output: SnapshotFileWriter,
@@ -84,6 +86,7 @@ impl SnapshotInstall {
             reason,
             dirs,
             zxid,
+            last_txn: None,
             tag: None,
             output,
             decoder: BodyDecoder::new(),
@@ -94,6 +97,11 @@ impl SnapshotInstall {
             offset: 0,
             stage: InstallStage::Body,
         })
+    }
+
+    /// Stores the header of the snapshot's last transaction together with the snapshot.
+    pub(crate) fn set_last_txn(&mut self, header: Option<TxnHeader>) {
+        self.last_txn = header.filter(|header| header.zxid == self.zxid);
     }
 
     /// Makes `tag` take effect together with the snapshot. Without this, the present tag stays.
@@ -235,7 +243,7 @@ impl SnapshotInstall {
         let Self { dirs, zxid, .. } = self;
         let bytes = self.output.finish(self.part_count, zxid, None)?;
         disk_space::make_room_for_installation(&dirs);
-        let quarantine = replace_history(&dirs, zxid, self.tag, &self.reason)?;
+        let quarantine = replace_history(&dirs, zxid, self.last_txn, self.tag, &self.reason)?;
         let (mark, _) = MarkFile::open(&*dirs.fs, &dirs.log_dir).map_err(RecoverError::from)?;
         let report = RecoveryReport {
             from: RecoveredFrom::Snapshot {
@@ -243,6 +251,7 @@ impl SnapshotInstall {
                 zxid,
                 bytes,
             },
+            snapshot_txn: self.last_txn,
             last_zxid: zxid,
             committed_zxid: mark.milestones.committed_zxid,
             quarantine,
@@ -284,13 +293,15 @@ fn encoded_signature() -> Vec<u8> {
 fn replace_history(
     dirs: &DataDirectories,
     zxid: Zxid,
+    last_txn: Option<TxnHeader>,
     tag: Option<HistoryTag>,
     reason: &QuarantineReason,
 ) -> Result<Option<QuarantinedCopy>, RecoverError> {
     let snapshots = names::list_snapshots(&*dirs.fs, &dirs.snap_dir)?;
     let logs = names::list_logs(&*dirs.fs, &dirs.log_dir)?;
     let store = dirs.quarantine_store();
-    // A member without a transaction since its last SNAP receives that snapshot at each election.
+    // A restored snapshot has no header, and neither has one from Apache's leader. Until the next
+    // transaction, the member receives that snapshot again at each election.
     let received = dirs.snap_dir.join(names::partial_snapshot_name(zxid));
     let is_received = |path: &Path| {
         hash_nodes(dirs, path).is_some_and(|old| hash_nodes(dirs, &received) == Some(old))
@@ -301,7 +312,8 @@ fn replace_history(
     let has_txns = !logs.is_empty() || !snapshots.iter().all(is_redundant);
     let mut member_files = MemberFiles::read(dirs)?;
     member_files.history.tag = tag.or(member_files.history.tag);
-    let copy = intent::install_snapshot(dirs, zxid, member_files, has_txns.then_some(reason))?;
+    let reason = has_txns.then_some(reason);
+    let copy = intent::install_snapshot(dirs, zxid, last_txn, member_files, reason)?;
     if let Some(id) = copy.filter(|id| id.kind == QuarantineKind::Replaced)
         && let Some(base) = dirs.recovery_files.snapshot()
     {

@@ -36,7 +36,7 @@ impl SnapshotStore {
             tracing::warn!(%error, "saving the data without its cluster id");
             MemberFiles::default()
         });
-        intent::install_snapshot(self.dirs(), state.zxid, member_files, Some(&reason))?;
+        intent::install_snapshot(self.dirs(), state.zxid, None, member_files, Some(&reason))?;
         tracing::warn!(
             zxid = %state.zxid,
             "saved the data in memory as a snapshot: nothing is lost, start the server again"

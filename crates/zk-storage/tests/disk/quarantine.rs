@@ -59,6 +59,7 @@ fn truncate_then_install(disk: &MemoryFileSystem, corrupt: impl FnOnce()) {
     let job = StorageJob::ReceiveSnapshot {
         zxid,
         tag: None,
+        last_txn: None,
         lost_zxid: None,
         tree: (),
     };

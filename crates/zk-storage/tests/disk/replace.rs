@@ -172,6 +172,7 @@ fn receive_snapshot(disk: &MemoryFileSystem, config: &StorageConfig) -> Outcome 
         tree: (),
         zxid: Zxid(NEW_ZXID),
         tag: Some(new_tag()),
+        last_txn: None,
         lost_zxid: None,
     })?;
     worker.feed_snapshot(encode_snapshot(&new_state()).into())?;

@@ -2,7 +2,7 @@
 
 use crate::common::{
     DATA_DIR, EPOCH_2, EPOCH_3, StorageServer, THREE_EPOCH_ZXIDS, config, data_path,
-    disk_with_three_epochs, epoch_start_zxid, recovered_last_zxid,
+    disk_with_three_epochs, epoch_start_zxid, recovered_last_zxid, txn_record,
 };
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -134,4 +134,24 @@ fn a_start_after_a_power_cut_renews_the_mark_and_so_reveals_a_shortened_log() {
     StorageServer::start(&disk).lose_power(&disk);
     disk.put_file(&data_path("log.1"), &shortened);
     assert!(StorageServer::start_with(&disk, config()).is_err());
+}
+
+#[test]
+fn a_history_that_ends_with_its_snapshot_has_the_header_of_the_last_transaction() {
+    for is_purged in [false, true] {
+        let (disk, mut server) = StorageServer::on_empty_disk();
+        for zxids in [[1, 2], [3, 4]] {
+            server.append(zxids);
+            server.recovered.log.roll().unwrap();
+            server.write_snapshot();
+        }
+        if is_purged {
+            let snapshots = &mut server.recovered.snapshots;
+            snapshots.purge(NonZeroUsize::MIN, None).unwrap();
+        }
+        drop(server);
+        let report = StorageServer::start(&disk).recovered.report;
+        assert_eq!(report.txns, 0);
+        assert_eq!(report.snapshot_txn, Some(txn_record(4, 20).header));
+    }
 }

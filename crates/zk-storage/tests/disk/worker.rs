@@ -57,6 +57,7 @@ fn start_receiving_snapshot(disk: &MemoryFileSystem, zxid: Zxid) -> StorageWorke
     let job = StorageJob::ReceiveSnapshot {
         zxid,
         tag: None,
+        last_txn: Some(txn_record(zxid.0, 0).header),
         lost_zxid: None,
         tree: (),
     };
@@ -101,6 +102,26 @@ fn a_restart_finds_the_installed_snapshot_and_later_transactions() {
     };
     assert_eq!(state.snapshot, Some((zxid, trailer)));
     assert!(before.iter().any(|path| disk.content(path).is_none()));
+}
+
+#[test]
+fn the_header_that_came_with_a_snapshot_serves_a_restart_and_a_diff() {
+    let disk = disk_with_three_epochs();
+    let zxid = Zxid(EPOCH_5 + 7);
+    let header = Some(txn_record(zxid.0, 0).header);
+    let mut worker = start_receiving_snapshot(&disk, zxid);
+    let stream = encode_snapshot(&TestState::sample());
+    worker.feed_snapshot(stream.into()).unwrap().unwrap();
+    worker.perform_job(StorageJob::InstallSnapshot).unwrap();
+    drop(worker);
+    disk.power_cut(|| false);
+
+    let mut server = StorageServer::start(&disk);
+    assert_eq!(server.recovered.report.snapshot_txn, header);
+    server.append([zxid.0 + 1]);
+    let history = &server.recovered.history;
+    let common = history.check_diff(zxid, zxid.next(), u64::MAX);
+    assert_eq!(common.unwrap(), header);
 }
 
 #[test]

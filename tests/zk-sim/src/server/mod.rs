@@ -178,6 +178,9 @@ impl SimServer {
         let entropy = self.start_entropy(&ctx.plan);
         let directories = LockedDirectories::open(&config, file_system)?;
         let mut loaded = directories.load::<RecoveredHistory>(entropy)?;
+        if ctx.plan.injected_bug == Some(InjectedBug::SnapshotHeaderForgotten) {
+            loaded.state.last_txn = loaded.state.last_txn.filter(|_| loaded.report.txns > 0);
+        }
         record_start_coverage(ctx, &loaded);
         let member = loaded.member.as_ref();
         let is_incomplete = member.is_some_and(|member| member.settings.history.is_incomplete);

@@ -204,6 +204,9 @@ impl SimServer {
                 .check_after_input(ctx.now, self.index, core, epochs, &effects, local);
         }
         for effect in effects {
+            if let Effect::Quorum(QuorumEffect::ReceiveSnapshot { zxid, .. }) = &effect {
+                self.check_restore_points_kept(ctx, *zxid);
+            }
             if let Effect::Halt(reason) = &effect
                 && (matches!(reason, HaltReason::HistoryConflict(_))
                     || ctx.checker.has_arbitrary_files)

@@ -3,6 +3,7 @@
 //! - A server starts from corrupt files with everything that it had flushed, or it quarantines all
 //!   of them. It then serves no client until it has a leader's data.
 //! - A server never treats intact files as corrupt.
+//! - A server that has missed nothing keeps its logs, which are its restore points.
 //! - A server stops only on a wrong volume, or if most servers have lost their data. Only in that
 //!   case may it report that a leader lacks committed transactions.
 
@@ -184,6 +185,19 @@ impl SimServer {
             (VolumeState::LatentCorruption, true) => self.volume = VolumeState::Unsynchronized,
             (VolumeState::Intact, true) => self.fail_volume_check(ctx, "gives up intact data"),
             _ => {}
+        }
+    }
+
+    /// Checks that a leader's snapshot of `zxid` does not replace logs that end at `zxid`.
+    pub(super) fn check_restore_points_kept(&self, ctx: &mut SimContext, zxid: Zxid) {
+        let has_missed_nothing = self.has_intact_volume() && self.flushed_zxid() == Some(zxid);
+        let is_log = |path: &PathBuf| file_kind(path) == "log";
+        if has_missed_nothing
+            && self.is_compared_with_ledger(ctx)
+            && data_files(&self.disk).iter().any(is_log)
+        {
+            let what = format!("gives up its restore points for a snapshot of its own {zxid}");
+            self.fail_volume_check(ctx, &what);
         }
     }
 

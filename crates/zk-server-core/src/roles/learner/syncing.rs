@@ -167,14 +167,17 @@ impl SyncPhase {
                     buffered_packets,
                 };
                 ctx.member.snapshot_tag = None;
-                if ctx.replica.can_truncate_tail(zxid) {
+                // A start does not read the log that ends with its snapshot if a later log exists.
+                // After the truncation, a reload finds the header there.
+                let lacks_header = common.is_some() && ctx.replica.header_of(zxid).is_none();
+                if ctx.replica.can_truncate_tail(zxid) && !lacks_header {
                     ctx.member.truncate_tail(ctx.replica, zxid);
                 } else {
                     let tree = ctx.replica.take_tree();
                     ctx.push_effect(QuorumEffect::Truncate { target: zxid, tree });
                 }
             }
-            (SyncStage::AwaitingSyncMode { .. }, FromLeader::Snap { zxid, .. }) => {
+            (SyncStage::AwaitingSyncMode { .. }, FromLeader::Snap { zxid, last_txn, .. }) => {
                 let (common, buffered_packets) = (None, Vec::new());
                 self.stage = SyncStage::Reloading {
                     last_common_txn: common,
@@ -188,6 +191,7 @@ impl SyncPhase {
                     tree,
                     link,
                     zxid,
+                    last_txn,
                     tag: self.leader_tag.take(),
                     lost_zxid: ctx.member.lost_zxid,
                 });

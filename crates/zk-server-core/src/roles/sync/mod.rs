@@ -130,6 +130,7 @@ impl SyncSource<'_> {
             .begin_view(SnapshotPurpose::Transfer { link, voter });
         let packet = FromLeader::Snap {
             zxid: view.zxid,
+            last_txn: ctx.replica.header_of(view.zxid),
             active_config: ctx.member.membership.text_for_learners(),
         };
         send_packets(ctx.replica, link, packet.to_bytes());

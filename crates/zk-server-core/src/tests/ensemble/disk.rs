@@ -2,6 +2,7 @@
 
 use alloc::boxed::Box;
 
+use zk_proto::TxnHeader;
 use zk_proto::quorum::HistoryTag;
 
 use super::*;
@@ -26,6 +27,8 @@ pub(super) struct FakeDisk {
     pub(super) unreadable_after: Option<Zxid>,
     /// The committed zxid that a start reports. Only tests set it.
     pub(super) committed_zxid: Zxid,
+    /// The header that the leader has sent with its last snapshot.
+    pub(super) snapshot_txn: Option<TxnHeader>,
     /// The committed transaction that the last snapshot of a leader was known to lack.
     pub(super) lost_zxid: Option<Zxid>,
     /// The tag that belongs to the snapshot that is arriving.
@@ -68,8 +71,9 @@ impl FakeDisk {
         }
         let mut recovered = replay.finish();
         recovered.committed_zxid = self.committed_zxid.min(recovered.last_zxid);
-        // A real snapshot contains no headers of transactions.
-        recovered.last_txn = recovered.last_txn.filter(|_| !self.log.is_empty());
+        if self.log.is_empty() {
+            recovered.last_txn = self.snapshot_txn;
+        }
         recovered
     }
 

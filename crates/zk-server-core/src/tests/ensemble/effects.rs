@@ -123,7 +123,13 @@ impl CoreEnsemble {
                 self.roles_left.push((id, self.now.monotonic, reason));
             }
             QuorumEffect::Warn(warning) => self.warnings.push((id, warning)),
-            QuorumEffect::ReceiveSnapshot { lost_zxid, tag, .. } => {
+            QuorumEffect::ReceiveSnapshot {
+                lost_zxid,
+                last_txn,
+                tag,
+                ..
+            } => {
+                self.disk_mut(id).snapshot_txn = last_txn;
                 let disk = self.disk_mut(id);
                 disk.lost_zxid = lost_zxid;
                 disk.snapshot_tag = tag;

@@ -469,6 +469,7 @@ fn an_observer_takes_no_snapshot_from_a_follower_that_is_behind_it() {
     let observer = ServerId(4);
     let (leader, mut client) = ensemble.connect_to_leader();
     let packets = vec![FromLeader::Snap {
+        last_txn: None,
         zxid: ensemble.core(leader).last_zxid(),
         active_config: None,
     }];

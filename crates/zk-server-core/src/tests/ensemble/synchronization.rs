@@ -547,3 +547,22 @@ fn a_follower_that_joins_while_a_long_transaction_is_prepared_receives_it_once()
     assert!(ensemble.has_node(late, "/c"));
     ensemble.assert_converged();
 }
+
+#[test]
+fn a_received_snapshot_causes_no_second_one_as_a_follower_or_as_the_leader() {
+    // Among equal histories, the highest id wins the election.
+    for (late, is_next_leader) in [(ServerId(1), false), (ServerId(3), true)] {
+        let mut ensemble = with_snapshots_only(3);
+        ensemble.kill(late);
+        ensemble.run_for(Duration::from_secs(2));
+        ensemble.connect_and_create(ensemble.leader(), "/missed");
+        ensemble.start_and_run(late, Duration::from_secs(1));
+        assert!(ensemble.disk(late).snapshot.is_some() && ensemble.disk(late).log.is_empty());
+
+        ensemble.faults.delays_snapshots = true;
+        ensemble.restart_all();
+        assert_eq!(ensemble.leader() == late, is_next_leader);
+        assert!(ensemble.delayed_snapshots.is_empty());
+        ensemble.assert_converged();
+    }
+}
