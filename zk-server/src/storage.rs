@@ -35,7 +35,7 @@ use zk_proto::{TxnDigest, Zxid};
 use zk_server_core::{Input, QuorumInput, QuorumLink, SnapshotView};
 use zk_startup::{
     DataError, ServerJob, ServerJobOutcome, ServerStorageHost, SnapshotViewSource, StorageHandles,
-    finish_job, write_snapshot,
+    finish_job, write_snapshot, write_snapshot_if_room,
 };
 use zk_storage::{
     HistoryReader, IoError, JobOutcome, LogPreparer, MARK_SYNC_IDLE_DELAY, QuarantineKind,
@@ -113,7 +113,7 @@ pub(crate) struct StorageThread {
     /// The most bytes of the log that a learner receives, as a share of a snapshot's length.
     snapshot_size_factor: Option<f64>,
     log_read_tasks: TaskTracker,
-    finishes_last_snapshot: Arc<AtomicBool>,
+    finishes_final_snapshot: Arc<AtomicBool>,
     to_loop: UnboundedSender<FromStorage>,
 }
 
@@ -188,9 +188,9 @@ impl StorageThread {
             Ok(())
         })?;
         let (to_snapshots, jobs) = channel();
-        let finishes_last_snapshot = Arc::default();
+        let finishes_final_snapshot = Arc::default();
         let snapshot_thread = SnapshotThread {
-            finishes_last_snapshot: Arc::clone(&finishes_last_snapshot),
+            finishes_final_snapshot: Arc::clone(&finishes_final_snapshot),
             snapshots,
             config: config.storage.clone(),
             purged_at: None,
@@ -234,15 +234,15 @@ impl StorageThread {
             history,
             snapshot_size_factor: config.quorum.snapshot_size_factor,
             log_read_tasks: join.log_read_tasks.clone(),
-            finishes_last_snapshot,
+            finishes_final_snapshot,
             to_loop: to_loop.clone(),
         };
         Ok((storage, join))
     }
 
     /// Lets a snapshot continue after the end of the loop.
-    pub(crate) fn finish_last_snapshot(&self) {
-        self.finishes_last_snapshot.store(true, Relaxed);
+    pub(crate) fn finish_final_snapshot(&self) {
+        self.finishes_final_snapshot.store(true, Relaxed);
     }
 
     /// Searches the log for a learner in the background. The answer is [`QuorumInput::LogRead`].
@@ -700,8 +700,8 @@ struct SnapshotThread {
     snapshots: SnapshotStore,
     config: StorageConfig,
     purged_at: Option<Instant>,
-    /// See [`StorageThread::finish_last_snapshot`].
-    finishes_last_snapshot: Arc<AtomicBool>,
+    /// See [`StorageThread::finish_final_snapshot`].
+    finishes_final_snapshot: Arc<AtomicBool>,
     stats: Arc<ServerStats>,
     to_space: SyncSender<SpaceJob>,
     to_loop: UnboundedSender<FromStorage>,
@@ -741,11 +741,25 @@ impl SnapshotThread {
     fn write(&mut self, view: SnapshotView) -> Result<(), ServerError> {
         let start = Instant::now();
         let zxid = view.zxid;
-        let is_wanted = || !self.to_loop.is_closed() || self.finishes_last_snapshot.load(Relaxed);
+        let is_final = || self.finishes_final_snapshot.load(Relaxed);
+        let is_wanted = || !self.to_loop.is_closed() || is_final();
         let source = reporting_source(view, &self.to_loop);
-        let file = match write_snapshot(&mut self.snapshots, source, &is_wanted) {
+        let written = if is_final() {
+            write_snapshot_if_room(&mut self.snapshots, source)
+        } else {
+            write_snapshot(&mut self.snapshots, source, &is_wanted).map(Some)
+        };
+        let file = match written {
+            Ok(Some(file)) => file,
+            Ok(None) => {
+                warn!(
+                    "skipping the final snapshot, because the disk is nearly full; no data is \
+                     lost, but the memory may be fragmented again after the start"
+                );
+                return Ok(());
+            }
             Err(SnapshotError::Cancelled) => return Ok(()),
-            written => written.map_err(DataError::Snapshot)?,
+            Err(error) => return Err(DataError::Snapshot(error).into()),
         };
         self.stats.snapshot_time.add(to_millis(start.elapsed()));
         info!(

@@ -26,7 +26,7 @@ pub use error::DataError;
 pub use kerberos::restart_with_krb5_conf;
 #[cfg(feature = "manuals")]
 pub use manuals::write_manuals;
-pub use snapshot::{SnapshotViewSource, write_snapshot};
+pub use snapshot::{SnapshotViewSource, write_snapshot, write_snapshot_if_room};
 pub use start::{
     LoadedMember, LoadedServer, LockedDirectories, StartEntropy, StartedServer, StorageHandles,
     storage_config,

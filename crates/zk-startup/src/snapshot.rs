@@ -24,6 +24,22 @@ pub fn write_snapshot(
     snapshots.write(&source, zxid, Some(digest), is_wanted)
 }
 
+/// Writes a snapshot that the server can do without. Returns `None` if the disk is nearly full.
+///
+/// # Errors
+/// If the disk fails.
+pub fn write_snapshot_if_room(
+    snapshots: &mut SnapshotStore,
+    source: SnapshotViewSource,
+) -> Result<Option<SnapshotFile>, SnapshotError> {
+    let zxid = source.zxid();
+    let digest = source.digest();
+    // A znode takes about as many bytes in a snapshot as in memory.
+    let bytes = source.view.tree.znode_bytes() as u64;
+    let source = SingleUseSource(RefCell::new(Some(source)));
+    snapshots.write_if_room(&source, zxid, Some(digest), bytes)
+}
+
 /// Passes a view of the core's state to the writer of a snapshot.
 #[derive(Debug)]
 pub struct SnapshotViewSource {

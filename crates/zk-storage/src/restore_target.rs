@@ -8,6 +8,7 @@ use zk_proto::quorum::{ClusterId, HistoryStage, HistoryTag};
 use zk_proto::{TxnDigest, Zxid};
 
 use crate::directories::DataDirectories;
+use crate::disk_space::SpaceUser;
 use crate::epochs::read_epoch_file;
 use crate::intent::{self, ChangeIntent, HistoryChange, MemberFiles};
 use crate::quarantine::QuarantineReason;
@@ -72,7 +73,7 @@ impl RestoreTarget {
             self.refuse_empty_start().map_err(SnapshotError::from)?;
         }
         let snapshots = SnapshotStore::new(Arc::clone(&self.dirs));
-        snapshots.write_partial_file(source, zxid, digest, &|| true)?;
+        snapshots.write_partial_file(SpaceUser::OwnSnapshot, source, zxid, digest, &|| true)?;
 
         let mut member_files = MemberFiles::default();
         member_files.history.tag = Some(HistoryTag::new(id, HistoryStage::Unreplicated));

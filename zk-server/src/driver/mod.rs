@@ -302,9 +302,9 @@ impl LoopState {
         if self.core.needs_final_snapshot() {
             info!(
                 fragmentation_bytes = self.core.fragmentation_bytes(),
-                "writing a last snapshot, so that the next start frees the fragmented memory"
+                "writing a final snapshot, so that the next start frees the fragmented memory"
             );
-            self.dispatcher.storage.finish_last_snapshot();
+            self.dispatcher.storage.finish_final_snapshot();
         }
         self.handle_input(now, Input::BeginShutdown);
     }

@@ -10,7 +10,8 @@
 //! | a write has found the volume full | none | [`retry_if_full`] |
 //! | a start finds the volume almost full | none | [`make_room_for_start`] |
 //!
-//! A failed write also covers a quota, which the volume does not report.
+//! A failed write also covers a quota, which the volume does not report. An optional snapshot
+//! frees no space: see [`has_room_for_optional_snapshot`].
 //!
 //! [`policy::choose_deletions`] decides what to delete, and [`FileInventory::delete_for`] deletes.
 
@@ -30,6 +31,7 @@ use crate::quarantine::{CopyId, QuarantineReason};
 use crate::recover::remove_partial_snapshots;
 use crate::{IoError, IoOp, names};
 pub(crate) use inventory::FileInventory;
+use policy::SPARE_SHARE_DIVISOR;
 pub(crate) use policy::SpaceNeed;
 
 /// A volume is low on space if less than one part in this many would be free without spare files.
@@ -56,6 +58,8 @@ pub(crate) enum SpaceUser {
     Other,
     /// The next snapshot of this history. It will take the place of the oldest retained one.
     OwnSnapshot,
+    /// A snapshot of this history that is worth less than any existing file.
+    OptionalSnapshot,
     /// A leader's snapshot. Its quarantined copy will need only the newest snapshot.
     LeaderSnapshot,
 }
@@ -64,7 +68,7 @@ impl SpaceUser {
     /// How many snapshots must stay if the space does not suffice otherwise.
     fn snapshots_min(self, retained: NonZeroUsize) -> NonZeroUsize {
         match self {
-            Self::Other => retained,
+            Self::Other | Self::OptionalSnapshot => retained,
             Self::OwnSnapshot => NonZeroUsize::new(retained.get() - 1).unwrap_or(retained),
             Self::LeaderSnapshot => NonZeroUsize::MIN,
         }
@@ -108,6 +112,9 @@ pub(crate) fn retry_if_full<T>(
             Err(error) if is_out_of_space(&error.source) && !is_sync(error.op) => error,
             result => return result,
         };
+        if user == SpaceUser::OptionalSnapshot {
+            return Err(error);
+        }
         let mut deletions = dirs.space_deletions();
         match free_volume(dirs, &error.path, user, verified_zxid(dirs)) {
             Ok(true) => *deletions += 1,
@@ -128,6 +135,19 @@ pub(crate) fn retry_if_full<T>(
         }
         seen_deletions = *deletions;
     }
+}
+
+/// Whether a snapshot of `bytes` fits without costing an older one. The oldest retained snapshot
+/// becomes a spare file afterwards, so the share of those files must still have room for it.
+pub(crate) fn has_room_for_optional_snapshot(
+    dirs: &DataDirectories,
+    bytes: u64,
+) -> Result<bool, IoError> {
+    let free_bytes = volumes::measure(dirs, &dirs.snap_dir)?.free_bytes;
+    let spare_bytes =
+        free_bytes.saturating_sub(bytes + SMALL_FILES_BYTES_MAX) / SPARE_SHARE_DIVISOR;
+    let last_bytes = dirs.recovery_files.snapshot().map_or(0, |file| file.bytes);
+    Ok(spare_bytes > last_bytes)
 }
 
 /// Creates the directories of a quarantined copy, in place of the copies that exceed the limit.

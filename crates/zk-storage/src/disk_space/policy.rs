@@ -7,7 +7,7 @@ use crate::QuarantineKind;
 use crate::quarantine::CopyId;
 
 /// Spare files take at most one part in this many of the space that would be free without them.
-const SPARE_SHARE_DIVISOR: u64 = 4;
+pub(super) const SPARE_SHARE_DIVISOR: u64 = 4;
 /// More snapshots than this would make each listing of the directories slow.
 const SPARE_SNAPSHOTS_MAX: usize = 2_000;
 

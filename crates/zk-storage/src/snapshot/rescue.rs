@@ -2,6 +2,7 @@
 
 use zk_proto::{TxnDigest, Zxid};
 
+use crate::disk_space::SpaceUser;
 use crate::error::IoContext;
 use crate::intent::{self, MemberFiles};
 use crate::quarantine::{self, QuarantineReason};
@@ -56,7 +57,13 @@ impl SnapshotStore {
     }
 
     fn write_final_state(&self, state: StateToRescue<'_>) -> Result<u64, SnapshotError> {
-        self.write_partial_file(state.source, state.zxid, state.digest, &|| true)
+        self.write_partial_file(
+            SpaceUser::OwnSnapshot,
+            state.source,
+            state.zxid,
+            state.digest,
+            &|| true,
+        )
     }
 
     fn move_into_copy(&self, zxid: Zxid, reason: &QuarantineReason) -> Result<(), IoError> {

@@ -10,7 +10,9 @@ use zk_proto::{Acl, Record, SnapshotHeader, SnapshotNode, SnapshotSession, TxnDi
 
 use super::{SnapshotReadError, SnapshotTrailer, body, encode_snapshot_file};
 use crate::directories::DataDirectories;
-use crate::disk_space::{self, FileInventory, SpaceNeed, SpaceUser, retry_if_full};
+use crate::disk_space::{
+    self, FileInventory, SpaceNeed, SpaceUser, is_out_of_space, retry_if_full,
+};
 use crate::error::IoContext;
 use crate::purge::find_snapshot_before;
 use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
@@ -103,6 +105,38 @@ impl SnapshotStore {
         digest: Option<TxnDigest>,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<SnapshotFile, SnapshotError> {
+        self.write_as(SpaceUser::OwnSnapshot, source, zxid, digest, is_wanted)
+    }
+
+    /// Like [`write`](Self::write), but deletes no file to make room. `bytes` estimates the length
+    /// of the snapshot. Returns `None` if the disk is nearly full.
+    ///
+    /// # Errors
+    /// As for [`write`](Self::write).
+    pub fn write_if_room(
+        &mut self,
+        source: &dyn SnapshotSource,
+        zxid: Zxid,
+        digest: Option<TxnDigest>,
+        bytes: u64,
+    ) -> Result<Option<SnapshotFile>, SnapshotError> {
+        if !disk_space::has_room_for_optional_snapshot(&self.dirs, bytes)? {
+            return Ok(None);
+        }
+        match self.write_as(SpaceUser::OptionalSnapshot, source, zxid, digest, &|| true) {
+            Err(SnapshotError::Io(error)) if is_out_of_space(&error.source) => Ok(None),
+            written => written.map(Some),
+        }
+    }
+
+    fn write_as(
+        &mut self,
+        user: SpaceUser,
+        source: &dyn SnapshotSource,
+        zxid: Zxid,
+        digest: Option<TxnDigest>,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<SnapshotFile, SnapshotError> {
         let path = self.dirs.snap_dir.join(names::snapshot_name(zxid));
         if let Some(repair) = &mut *self.dirs.pending_repair() {
             assert_eq!(zxid, Zxid::ZERO, "the history is empty until the repair");
@@ -118,7 +152,7 @@ impl SnapshotStore {
             });
         }
         let partial = self.dirs.snap_dir.join(names::partial_snapshot_name(zxid));
-        let result = self.write_partial_file(source, zxid, digest, is_wanted);
+        let result = self.write_partial_file(user, source, zxid, digest, is_wanted);
         let bytes = match result {
             Ok(bytes) => bytes,
             Err(error) => {
@@ -144,13 +178,14 @@ impl SnapshotStore {
     /// Writes and syncs a snapshot under its partial name. Returns its length.
     pub(crate) fn write_partial_file(
         &self,
+        user: SpaceUser,
         source: &dyn SnapshotSource,
         zxid: Zxid,
         digest: Option<TxnDigest>,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<u64, SnapshotError> {
         let path = self.dirs.snap_dir.join(names::partial_snapshot_name(zxid));
-        let mut output = SnapshotFileWriter::create(&self.dirs, &path, SpaceUser::OwnSnapshot)?;
+        let mut output = SnapshotFileWriter::create(&self.dirs, &path, user)?;
         let mut buffer = Vec::with_capacity(BUFFER_BYTES + BUFFER_BYTES / 4);
         let mut spill = |buffer: &mut Vec<u8>| {
             if !is_wanted() {
@@ -270,7 +305,9 @@ impl SnapshotFileWriter {
         self.written_bytes += bytes.len() as u64;
         let unsynced_bytes_max = match self.user {
             SpaceUser::LeaderSnapshot => UNSYNCED_RECEIVED_BYTES_MAX,
-            SpaceUser::OwnSnapshot | SpaceUser::Other => UNSYNCED_BYTES_MAX,
+            SpaceUser::OwnSnapshot | SpaceUser::OptionalSnapshot | SpaceUser::Other => {
+                UNSYNCED_BYTES_MAX
+            }
         };
         if self.written_bytes - self.synced_bytes >= unsynced_bytes_max {
             self.file.sync_data().context(IoOp::Sync, &self.path)?;

@@ -229,6 +229,39 @@ fn only_a_snapshot_takes_the_space_of_retained_snapshots() {
 }
 
 #[test]
+fn an_optional_snapshot_takes_the_space_of_no_other_file() {
+    let bytes = DATA_BYTES as u64;
+    for (free_bytes, is_written) in [
+        (DATA_BYTES / 10, false),
+        (DATA_BYTES * 2, false),
+        (2 << 20, true),
+    ] {
+        let (disk, mut server) = server_with_ten_snapshots(config());
+        server.append([10]);
+        leave_free(&disk, free_bytes);
+        let store = &mut server.recovered.snapshots;
+        let file = store.write_if_room(&server.state, Zxid(10), None, bytes);
+        assert_eq!(file.unwrap().is_some(), is_written);
+        let expected = Vec::from_iter(0..10 + i64::from(is_written));
+        assert_eq!(snapshots(&disk), expected);
+    }
+}
+
+/// The volume reports enough space, as it does under a quota.
+#[test]
+fn an_optional_snapshot_that_turns_out_too_long_is_skipped() {
+    let (disk, mut server) = server_with_ten_snapshots(config());
+    server.append([10]);
+    server.state.nodes[0].1 = vec![1; 3 << 20];
+    leave_free(&disk, 2 << 20);
+    let paths = disk.paths();
+    let store = &mut server.recovered.snapshots;
+    let file = store.write_if_room(&server.state, Zxid(10), None, 0);
+    assert_eq!(file.unwrap(), None);
+    assert_eq!(disk.paths(), paths);
+}
+
+#[test]
 fn a_member_with_room_for_two_snapshots_receives_any_number() {
     let disk = MemoryFileSystem::new();
     disk.set_capacity(Some(5 * DATA_BYTES as u64 / 2));
