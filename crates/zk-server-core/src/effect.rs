@@ -518,28 +518,13 @@ pub enum QuorumWarning {
         /// The version in the history.
         in_data: Zxid,
     },
-    /// As a leader: a learner reports an accepted epoch that is too high to come from elections of
-    /// this ensemble.
-    #[error(
-        "refusing server {server}, which claims to have accepted epoch {accepted}, far above epoch \
-         {ours} here: check who can reach the quorum port"
-    )]
-    EpochFarAhead {
-        /// The server that the learner claims to be.
-        server: ServerId,
-        /// The epoch that it claims to have accepted.
-        accepted: u32,
-        /// The newest epoch that this server accepted.
-        ours: u32,
-    },
-    /// As a leader: two learners claim to be the same server.
-    #[error(
-        "refusing a second connection of server {server}, whose first one is in use: check that \
-         each server has a myid of its own, and who can reach the quorum port"
-    )]
-    AlreadyConnected {
-        /// The server that both claim to be.
-        server: ServerId,
+    /// As a leader or an observer master: this server closes the link of a learner.
+    #[error("closing the link to {}: {reason}", describe_learner(*server))]
+    LearnerDropped {
+        /// The server that the learner claims to be, if it has sent an id.
+        server: Option<ServerId>,
+        /// Why the link closes.
+        reason: LearnerDropReason,
     },
     /// As a leader: a learner has accepted a newer epoch from another candidate.
     #[error(
@@ -568,6 +553,85 @@ pub enum QuorumWarning {
          dynamicConfigFile and zoo.cfg.members"
     )]
     MembersAheadOfData(Zxid),
+}
+
+fn describe_learner(server: Option<ServerId>) -> String {
+    server.map_or_else(
+        || "a learner without an id".to_owned(),
+        |server| alloc::format!("server {server}"),
+    )
+}
+
+/// The reason why a leader or an observer master closes the link of a learner.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum LearnerDropReason {
+    /// A follower has not acknowledged a proposal in time.
+    #[error(
+        "it has not acknowledged {zxid} within syncLimit ({timeout:?}); if its disk or its link is \
+         too slow for the writes, or to catch up after a snapshot, raise syncLimit"
+    )]
+    AckTimeout {
+        /// The oldest proposal that it has not acknowledged.
+        zxid: Zxid,
+        /// `syncLimit` × `tickTime`.
+        timeout: Duration,
+    },
+    /// A synchronized learner has been silent for `syncLimit` × `tickTime`.
+    #[error(
+        "it has sent nothing within syncLimit ({0:?}); if it runs, and its link is too slow to \
+         catch up after a snapshot, raise syncLimit"
+    )]
+    Silent(Duration),
+    /// A learner has made no progress for (`initLimit` + `syncLimit`) × `tickTime`.
+    #[error(
+        "its synchronization has made no progress within initLimit plus syncLimit ({0:?}); if it \
+         needs longer to load its files, raise initLimit"
+    )]
+    SyncStalled(Duration),
+    /// A newer link of the same server takes the place of this one.
+    #[error("that server has connected again")]
+    Reconnected,
+    /// Two learners claim to be the same server.
+    #[error(
+        "another link with that id is in use; check that each server has a myid of its own, and \
+         who can reach the quorum port"
+    )]
+    AlreadyConnected,
+    /// The learner has the id of this server.
+    #[error("that id is this server's own; check that each server has a myid of its own")]
+    OwnId,
+    /// The learner reports an accepted epoch that is too high to come from this ensemble.
+    #[error(
+        "it claims to have accepted epoch {accepted}, far above epoch {ours} here; check who can \
+         reach the quorum port"
+    )]
+    EpochFarAhead {
+        /// The epoch that it claims to have accepted.
+        accepted: u32,
+        /// The newest epoch that this server accepted.
+        ours: u32,
+    },
+    /// The learner's active membership has this version, which this server does not know.
+    #[error("it has the membership {0}, which is newer than this server's")]
+    NewerMembership(Zxid),
+    /// The learner's data does not fit this server's.
+    #[error("{0}; check that each server has the right volume")]
+    HistoryConflict(HistoryConflict),
+    /// The learner has an older protocol, or has sent a packet that its stage does not allow.
+    #[error("it has violated the protocol; check its version, and who can reach the quorum port")]
+    ProtocolViolation,
+}
+
+impl LearnerDropReason {
+    /// Whether a time limit has passed. A learner can cause the other reasons as fast as it dials.
+    #[must_use]
+    pub const fn is_timeout(&self) -> bool {
+        matches!(
+            self,
+            Self::AckTimeout { .. } | Self::Silent(_) | Self::SyncStalled(_)
+        )
+    }
 }
 
 /// An epoch to be written to disk.

@@ -39,9 +39,9 @@ pub use audit::{AuditedChange, AuditedWrite};
 pub use auth::{ACL_ENTRIES_MAX, AUTH_BYTES_MAX};
 pub use config::{AuthConfig, CoreConfig, DigestAlgorithm, Limits, LocalSessions, ReaperConfig};
 pub use effect::{
-    CloseReason, DisconnectCause, Effect, EpochUpdate, ExpiredSession, HaltReason, LeaveReason,
-    Limit, QuorumEffect, QuorumWarning, QuotaExceeded, QuotaResource, SnapshotView,
-    WatchNotification,
+    CloseReason, DisconnectCause, Effect, EpochUpdate, ExpiredSession, HaltReason,
+    LearnerDropReason, LeaveReason, Limit, QuorumEffect, QuorumWarning, QuotaExceeded,
+    QuotaResource, SnapshotView, WatchNotification,
 };
 pub use election::history_guard::HistoryConflict;
 pub use history::snapshot_schedule::RecoverySize;

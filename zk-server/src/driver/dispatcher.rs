@@ -8,7 +8,8 @@ use hashbrown::HashMap;
 use tracing::{debug, info, warn};
 use zk_proto::quorum::{ElectionMessage, ServerState};
 use zk_server_core::{
-    CloseReason, ConnId, Core, Effect, HaltReason, LeaveReason, Limit, QuorumEffect, QuorumWarning,
+    CloseReason, ConnId, Core, Effect, HaltReason, LearnerDropReason, LeaveReason, Limit,
+    QuorumEffect, QuorumWarning,
 };
 use zk_startup::{ServerJob, push_storage_job};
 
@@ -322,8 +323,14 @@ fn log_close(handle: &ConnectionHandle, reason: &CloseReason) {
 /// Logs a warning of the core about another server. Frequent kinds have their own counts.
 fn log_warning(warning: &QuorumWarning) {
     match warning {
-        QuorumWarning::EpochFarAhead { .. } => warn_limited!("{warning}"),
-        QuorumWarning::AlreadyConnected { .. } => warn_limited!("{warning}"),
+        QuorumWarning::LearnerDropped { server, reason } => match reason {
+            _ if reason.is_timeout() && server.is_some() => warn!("{warning}"),
+            LearnerDropReason::Reconnected => warn_limited!("{warning}"),
+            LearnerDropReason::AlreadyConnected => warn_limited!("{warning}"),
+            LearnerDropReason::HistoryConflict(_) => warn_limited!("{warning}"),
+            LearnerDropReason::ProtocolViolation => warn_limited!("{warning}"),
+            _ => warn_limited!("{warning}"),
+        },
         QuorumWarning::FollowsWithoutVote { .. } => warn_limited!("{warning}"),
         QuorumWarning::ReconfigRefused(_) => warn_limited!("{warning}"),
         _ => warn_limited!("{warning}"),

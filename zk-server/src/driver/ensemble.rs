@@ -193,7 +193,7 @@ impl EnsembleLinks {
     pub(super) fn abandon_transfer(&self, id: QuorumLink) {
         if let Some(link) = self.links.get(&id) {
             warn!(
-                link = ?id,
+                server = link.outgoing.server,
                 "abandoning a learner's snapshot, because the memory is short; writes slow down \
                  for a voter's next attempt, but an observer may not join until the clients write \
                  less"
@@ -214,8 +214,9 @@ impl EnsembleLinks {
             if !is_posted {
                 link.outgoing.close();
                 warn!(
-                    link = ?id,
-                    "another server does not read what this server sends; closing the connection"
+                    server = link.outgoing.server,
+                    "closing the link to a server that reads too slowly: its queue exceeds \
+                     limits.bytesPerPeer, or by default its share of the memory"
                 );
             }
         }

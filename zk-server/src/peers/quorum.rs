@@ -22,7 +22,7 @@ use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 use zk_proto::quorum::{
     FromLeader, FromLearner, HistoryReport, Packet, missing_data_bytes, split_packet,
 };
@@ -180,7 +180,8 @@ async fn serve_accepted(
     let slot = slots.take(SlotOwner::new(peer.ip()), 1);
     let link = QuorumLink(peers.next_link_id());
     let learner = LearnerStats::register(&peers.stats, peers.clock, link, peer, member);
-    let outgoing = Arc::new(SendQueue::new(peers.queue_bytes_max).with_learner_stats(learner));
+    let outgoing = SendQueue::new(peers.queue_bytes_max).with_server(server);
+    let outgoing = Arc::new(outgoing.with_learner_stats(learner));
     outgoing.traffic.count_received(introduced.to_bytes().len());
     let to_loop = &peers.to_loop;
     let accepted = QuorumEvent::Accepted {
@@ -204,7 +205,14 @@ async fn serve_accepted(
     );
     let make_room = async {
         let displaced = &slot.owner.displaced;
-        displaced.run_until_cancelled(outgoing.closed()).await;
+        let closed = displaced.run_until_cancelled(outgoing.closed()).await;
+        if closed.is_none() {
+            warn_limited!(
+                server = outgoing.server, %peer,
+                "closing the link to a learner, because the quorum port has too many; check who \
+                 can reach that port"
+            );
+        }
         outgoing.close();
     };
     // The address check may take long. The learner does not wait for it.
@@ -293,7 +301,7 @@ pub(crate) fn dial_master(peers: &Arc<PeerContext>, to: ServerId, port: LearnerP
             }
         };
         let link = QuorumLink(dialling.next_link_id());
-        let outgoing = Arc::new(SendQueue::new(dialling.queue_bytes_max));
+        let outgoing = Arc::new(SendQueue::new(dialling.queue_bytes_max).with_server(Some(to)));
         let begin = QuorumEvent::Dialled {
             attempt,
             link,
@@ -363,11 +371,15 @@ async fn serve<P: IncomingPacket>(
     }
     outgoing.close();
     drop(stream);
+    let server = outgoing.server;
     match ended {
         QuorumLinkError::BadPacket(_) => {
-            warn_limited!(?link, %peer, %ended, "link between servers lost");
+            warn_limited!(server, %peer, %ended, "link between servers lost");
         }
-        _ => debug!(?link, %peer, %ended, "disconnected from another server"),
+        QuorumLinkError::HistoryNotSent => {
+            warn!(server, %peer, %ended, "link between servers lost")
+        }
+        _ => debug!(server, ?link, %peer, %ended, "disconnected from another server"),
     }
     send_to_loop(to_loop, QuorumEvent::Closed(link)).await;
 }

@@ -9,6 +9,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use zk_proto::ServerId;
 use zk_startup::SnapshotViewSource;
 
 use super::LinkTraffic;
@@ -53,6 +54,8 @@ pub(crate) struct SendQueue {
     closed: CancellationToken,
     /// The statistics of the link, if the other server is a learner.
     learner: Option<Arc<LearnerStats>>,
+    /// The id of the other server, for log lines. A learner may have sent none.
+    pub(crate) server: Option<i64>,
     pub(crate) traffic: LinkTraffic,
 }
 
@@ -67,8 +70,14 @@ impl SendQueue {
             finishing: CancellationToken::new(),
             closed: CancellationToken::new(),
             learner: None,
+            server: None,
             traffic: LinkTraffic::default(),
         }
+    }
+
+    pub(super) fn with_server(mut self, server: Option<ServerId>) -> Self {
+        self.server = server.map(|server| server.0);
+        self
     }
 
     /// Counts the packets of this queue in the statistics of a learner.

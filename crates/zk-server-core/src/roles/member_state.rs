@@ -21,7 +21,9 @@ use crate::membership::{
     HistoryEnd, MembershipChange, MembershipEvent, MembershipState, have_same_members,
 };
 use crate::replica::Replica;
-use crate::{Effect, EpochUpdate, InputTime, LeaveReason, QuorumEffect, QuorumWarning};
+use crate::{
+    Effect, EpochUpdate, InputTime, LearnerDropReason, LeaveReason, QuorumEffect, QuorumWarning,
+};
 
 /// How long a write to a slow disk may take.
 const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(10);
@@ -197,16 +199,22 @@ impl MemberState {
         }
     }
 
-    /// Whether this server accepts a learner that sends `info`.
-    pub(crate) fn accepts_learner(&self, info: &LearnerInfo) -> bool {
-        info.protocol_version >= PROTOCOL_VERSION
-            && self.membership.accepts_learner_version(info.config_version)
-            && info.server != self.id
-            && info.history.as_ref().is_none_or(|theirs| {
-                self.own_history()
-                    .conflict_with(info.server, theirs)
-                    .is_none()
-            })
+    /// Checks whether this server accepts a learner that sends `info`.
+    pub(crate) fn check_learner(&self, info: &LearnerInfo) -> Result<(), LearnerDropReason> {
+        if info.protocol_version < PROTOCOL_VERSION {
+            return Err(LearnerDropReason::ProtocolViolation);
+        }
+        if !self.membership.accepts_learner_version(info.config_version) {
+            return Err(LearnerDropReason::NewerMembership(info.config_version));
+        }
+        if info.server == self.id {
+            return Err(LearnerDropReason::OwnId);
+        }
+        let theirs = info.history.as_ref();
+        match theirs.and_then(|theirs| self.own_history().conflict_with(info.server, theirs)) {
+            Some(conflict) => Err(LearnerDropReason::HistoryConflict(conflict)),
+            None => Ok(()),
+        }
     }
 
     /// The report about this server's data, for votes and for its leader.

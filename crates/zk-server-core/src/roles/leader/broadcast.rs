@@ -30,7 +30,7 @@ use crate::scheduler::cost::{CHANGE_STEPS, request_steps};
 use crate::sequencer::requester::{Requester, WriteOrigin};
 use crate::sequencer::{EncodedTxn, TxnSequencer, WriteRequest};
 use crate::session::tracker::{SessionOwner, SessionTracker};
-use crate::{LeaveReason, QuorumEffect, QuorumLink, QuorumWarning};
+use crate::{LearnerDropReason, LeaveReason, QuorumEffect, QuorumLink, QuorumWarning};
 
 /// The size of a PROPOSAL without its record.
 const PROPOSAL_OVERHEAD_BYTES: usize = 20;
@@ -389,7 +389,7 @@ impl Leader {
                 // The learner acknowledges a transaction that it received during the
                 // synchronization. The leader has not proposed anything yet.
                 FromLearner::Ack { zxid } if zxid <= ctx.member.appended_zxid => {}
-                _ => self.close_link(ctx, link),
+                _ => self.close_link(ctx, link, LearnerDropReason::ProtocolViolation),
             }
             return;
         };
@@ -397,7 +397,7 @@ impl Leader {
         match packet {
             FromLearner::Ack { zxid } => {
                 if zxid > sequencer.last_zxid() {
-                    self.close_link(ctx, link);
+                    self.close_link(ctx, link, LearnerDropReason::ProtocolViolation);
                     return;
                 }
                 // Learners acknowledge UPTODATE with counter 0, which is not a transaction.
@@ -471,7 +471,9 @@ impl Leader {
             }
             FromLearner::FollowerInfo { .. }
             | FromLearner::ObserverInfo { .. }
-            | FromLearner::AckEpoch { .. } => self.close_link(ctx, link),
+            | FromLearner::AckEpoch { .. } => {
+                self.close_link(ctx, link, LearnerDropReason::ProtocolViolation)
+            }
         }
     }
 
@@ -498,7 +500,7 @@ impl Leader {
         let write = match op {
             OpCode::CREATE_SESSION => match content.i32() {
                 Ok(timeout_ms) => Ok(WriteRequest::CreateSession { timeout_ms }),
-                Err(_) => return self.close_link(ctx, link),
+                Err(_) => return self.close_link(ctx, link, LearnerDropReason::ProtocolViolation),
             },
             OpCode::CLOSE_SESSION => Ok(WriteRequest::CloseSession),
             _ => match Request::decode(op, &mut content, usize::MAX) {
@@ -549,21 +551,14 @@ impl Leader {
         self.check_no_copy_interrupted(ctx.member)?;
         self.resolve_id_conflicts(ctx);
         self.send_delayed_snapshots(ctx);
-        let is_lost = |learner: &LearnerHandler| {
-            let is_late = learner.is_synced()
-                && learner
-                    .oldest_unacked
-                    .is_some_and(|(_, deadline)| deadline <= ctx.now.monotonic);
-            // A learner that has acknowledged NEWLEADER sends nothing until it receives UPTODATE.
-            let may_be_silent = learner.stage == LearnerStage::NewLeaderAcked;
-            learner.deadline <= ctx.now.monotonic && !may_be_silent || is_late
-        };
         let learners = self.learners.iter();
-        let lost: Vec<_> = learners
-            .filter_map(|(&link, learner)| is_lost(learner).then_some(link))
+        let timed_out: Vec<_> = learners
+            .filter_map(|(&link, learner)| {
+                Some((link, learner.check_timeouts(ctx.member, ctx.now).err()?))
+            })
             .collect();
-        for link in lost {
-            self.close_link(ctx, link);
+        for (link, reason) in timed_out {
+            self.close_link(ctx, link, reason);
         }
         if let LeaderStage::Broadcast(broadcast) = &self.stage {
             // A future voter that is connected as an observer never acknowledges the reconfig, and

@@ -14,6 +14,7 @@ use super::Leader;
 use crate::roles::context::RoleContext;
 use crate::roles::member_state::MemberState;
 use crate::roles::sync::{LearnerHandler, send_packets};
+use crate::{HistoryConflict, LearnerDropReason};
 
 impl Leader {
     /// Chooses the id, after a quorum has accepted the epoch.
@@ -91,16 +92,27 @@ impl Leader {
             let Some(history) = &learner.history else {
                 continue;
             };
-            if tag.is_final() && history.final_id().is_some_and(|id| id != tag.id) {
-                refused.push(link);
+            let other_id = history
+                .final_id()
+                .filter(|&id| tag.is_final() && id != tag.id);
+            if let Some((server, theirs)) = learner.server.zip(other_id) {
+                let ours = tag.id;
+                refused.push((
+                    link,
+                    HistoryConflict::OtherHistory {
+                        server,
+                        theirs,
+                        ours,
+                    },
+                ));
             } else if learner.receives_broadcast()
                 && let Some(packet) = learner.buffer_during_log_read(packet.clone())
             {
                 send_packets(ctx.replica, link, packet);
             }
         }
-        for link in refused {
-            self.close_link(ctx, link);
+        for (link, conflict) in refused {
+            self.close_link(ctx, link, LearnerDropReason::HistoryConflict(conflict));
         }
     }
 }

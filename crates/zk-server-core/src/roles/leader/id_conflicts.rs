@@ -12,8 +12,8 @@ use core::time::Duration;
 use zk_proto::ServerId;
 
 use crate::replica::Replica;
-use crate::roles::sync::push_effect;
-use crate::{QuorumEffect, QuorumLink, QuorumWarning};
+use crate::roles::sync::drop_learner;
+use crate::{LearnerDropReason, QuorumLink};
 
 #[derive(Debug, Default)]
 pub(super) struct IdConflicts(BTreeMap<QuorumLink, IdConflict>);
@@ -44,11 +44,12 @@ impl IdConflicts {
     /// one.
     pub(super) fn close_duplicates(&mut self, replica: &mut Replica, server: ServerId) {
         for (link, _) in self.0.extract_if(.., |_, claim| claim.server == server) {
-            push_effect(
+            drop_learner(
                 replica,
-                QuorumEffect::Warn(QuorumWarning::AlreadyConnected { server }),
+                link,
+                Some(server),
+                LearnerDropReason::AlreadyConnected,
             );
-            push_effect(replica, QuorumEffect::Close(link));
         }
     }
 }

@@ -41,14 +41,15 @@ use zk_proto::{Record as _, ServerId, TxnHeader, Zxid};
 use super::context::RoleContext;
 use super::member_state::{MemberState, RoleResult};
 use super::sync::{
-    LearnerHandler, LearnerStage, SyncSource, must_delay_snapshot, push_effect, send_packets,
+    LearnerHandler, LearnerStage, SyncSource, drop_learner, must_delay_snapshot, push_effect,
+    send_packets,
 };
 use crate::membership::{HistoryRank, MembershipEvent};
 use crate::replica::Replica;
 use crate::sequencer::TxnSequencer;
 use crate::{
-    DisconnectCause, EpochUpdate, Input, LearnerStatus, LeaveReason, QuorumEffect, QuorumInput,
-    QuorumLink, QuorumWarning,
+    DisconnectCause, EpochUpdate, Input, LearnerDropReason, LearnerStatus, LeaveReason,
+    QuorumEffect, QuorumInput, QuorumLink, QuorumWarning,
 };
 use broadcast::BroadcastState;
 use id_conflicts::{IdConflict, IdConflicts};
@@ -242,8 +243,13 @@ impl Leader {
     }
 
     /// Closes a link and removes its learner.
-    fn close_link(&mut self, ctx: &mut RoleContext<'_>, link: QuorumLink) {
-        ctx.push_effect(QuorumEffect::Close(link));
+    fn close_link(
+        &mut self,
+        ctx: &mut RoleContext<'_>,
+        link: QuorumLink,
+        reason: LearnerDropReason,
+    ) {
+        drop_learner(ctx.replica, link, self.server_on(link), reason);
         self.remove_learner(ctx.member, link);
     }
 
@@ -314,7 +320,7 @@ impl Leader {
             (LearnerStage::NewLeaderAcked | LearnerStage::Active, packet) => {
                 self.on_synced_learner_packet(ctx, link, packet);
             }
-            _ => self.close_link(ctx, link),
+            _ => self.close_link(ctx, link, LearnerDropReason::ProtocolViolation),
         }
         Ok(())
     }
@@ -328,24 +334,14 @@ impl Leader {
         accepted_epoch: Zxid,
         info: Option<LearnerInfo>,
     ) {
-        let Some(info) = info.filter(|info| ctx.member.accepts_learner(info)) else {
-            return self.close_link(ctx, link);
+        let Some(info) = info else {
+            return self.close_link(ctx, link, LearnerDropReason::ProtocolViolation);
         };
         let server = info.server;
         let accepted_epoch = accepted_epoch.epoch();
-        let ours = ctx.member.accepted_epoch;
-        let accepted_max = ours.saturating_add(EPOCHS_AHEAD_MAX).min(EPOCH_MAX - 1);
-        let sets_epoch =
-            matches!(self.stage, LeaderStage::Discovery) && ctx.member.membership.is_member(server);
-        if sets_epoch && accepted_epoch > accepted_max {
-            let warning = QuorumWarning::EpochFarAhead {
-                server,
-                accepted: accepted_epoch,
-                ours,
-            };
-            ctx.push_effect(QuorumEffect::Warn(warning));
-            self.close_link(ctx, link);
-            return;
+        if let Err(reason) = self.check_learner(ctx.member, &info, accepted_epoch) {
+            drop_learner(ctx.replica, link, Some(server), reason);
+            return self.remove_learner(ctx.member, link);
         }
         let learner = self.learners.get_mut(&link).expect("the link is open");
         learner.record_info(info);
@@ -388,6 +384,24 @@ impl Leader {
         })
     }
 
+    /// Checks whether this leader accepts a learner that sends `info` and its `accepted` epoch.
+    fn check_learner(
+        &self,
+        member: &MemberState,
+        info: &LearnerInfo,
+        accepted: u32,
+    ) -> Result<(), LearnerDropReason> {
+        member.check_learner(info)?;
+        let ours = member.accepted_epoch;
+        let accepted_max = ours.saturating_add(EPOCHS_AHEAD_MAX).min(EPOCH_MAX - 1);
+        let sets_epoch = matches!(self.stage, LeaderStage::Discovery)
+            && member.membership.is_member(info.server);
+        if sets_epoch && accepted > accepted_max {
+            return Err(LearnerDropReason::EpochFarAhead { accepted, ours });
+        }
+        Ok(())
+    }
+
     /// Accepts each waiting learner if the other link with its server id is closed or was silent
     /// for too long.
     fn resolve_id_conflicts(&mut self, ctx: &mut RoleContext<'_>) {
@@ -398,7 +412,7 @@ impl Leader {
                 continue;
             }
             if let Some(before) = before {
-                self.close_link(ctx, before);
+                self.close_link(ctx, before, LearnerDropReason::Reconnected);
             }
             self.id_conflicts.remove(link);
             self.register_learner(ctx, link, claim.server, claim.accepted_epoch);

@@ -22,10 +22,10 @@ use crate::replica::Replica;
 use crate::roles::context::RoleContext;
 use crate::roles::sync::{
     ConfirmationRequest, LearnerHandler as Observer, LearnerStage, SyncSource,
-    UNSOLICITED_PING_ZXID, push_effect, send_packets,
+    UNSOLICITED_PING_ZXID, drop_learner, push_effect, send_packets,
 };
 use crate::session::tracker::SessionOwner;
-use crate::{LearnerPort, LearnerStatus, QuorumEffect, QuorumInput, QuorumLink};
+use crate::{LearnerDropReason, LearnerPort, LearnerStatus, QuorumEffect, QuorumInput, QuorumLink};
 
 /// The state of a follower's observers while the follower serves.
 #[derive(Debug)]
@@ -176,7 +176,12 @@ impl ObserverMaster {
             return;
         };
         if self.links.remove(&previous).is_some() {
-            push_effect(replica, QuorumEffect::Close(previous));
+            drop_learner(
+                replica,
+                previous,
+                Some(server),
+                LearnerDropReason::Reconnected,
+            );
         }
         for owner in self.session_owners.values_mut() {
             if *owner == SessionOwner::Learner(previous) {
@@ -247,8 +252,8 @@ impl ObserverMaster {
         let zxid = ctx.replica.tree.last_zxid();
         let ping = ctx.member.encode_ping(zxid);
         self.links.retain(|&link, observer| {
-            if observer.deadline <= now {
-                ctx.push_effect(QuorumEffect::Close(link));
+            if let Err(reason) = observer.check_timeouts(ctx.member, ctx.now) {
+                drop_learner(ctx.replica, link, observer.server, reason);
                 return false;
             }
             if observer.stage == LearnerStage::Active {
@@ -316,9 +321,15 @@ impl ServingPhase {
         }
     }
 
-    fn close_observer(&mut self, ctx: &mut RoleContext<'_>, link: QuorumLink) {
+    fn close_observer(
+        &mut self,
+        ctx: &mut RoleContext<'_>,
+        link: QuorumLink,
+        reason: LearnerDropReason,
+    ) {
+        let server = self.observer(link).and_then(|observer| observer.server);
+        drop_learner(ctx.replica, link, server, reason);
         self.forget_observer(link);
-        ctx.push_effect(QuorumEffect::Close(link));
     }
 
     fn on_observer_packet(
@@ -341,9 +352,12 @@ impl ServingPhase {
                 FromLearner::ObserverInfo {
                     info: Some(info), ..
                 },
-            ) if ctx.member.accepts_learner(&info) => {
+            ) => {
                 let server = info.server;
                 observer.server = Some(server);
+                if let Err(reason) = ctx.member.check_learner(&info) {
+                    return self.close_observer(ctx, link, reason);
+                }
                 observer.record_info(info);
                 observer.is_observer = true;
                 observer.stage = LearnerStage::EpochSent;
@@ -383,7 +397,7 @@ impl ServingPhase {
                 }
             }
             (LearnerStage::Active, packet) => self.forward_observer_packet(ctx, link, packet),
-            _ => self.close_observer(ctx, link),
+            _ => self.close_observer(ctx, link, LearnerDropReason::ProtocolViolation),
         }
     }
 
@@ -466,7 +480,9 @@ impl ServingPhase {
             | FromLearner::ObserverInfo { .. }
             | FromLearner::AckEpoch { .. }
             | FromLearner::Ping { .. }
-            | FromLearner::Ack { .. } => return self.close_observer(ctx, link),
+            | FromLearner::Ack { .. } => {
+                return self.close_observer(ctx, link, LearnerDropReason::ProtocolViolation);
+            }
         };
         self.uplink.send(ctx.replica, &packet);
     }

@@ -11,7 +11,7 @@ use zk_proto::{ServerId, Zxid};
 use super::UNSOLICITED_PING_ZXID;
 use super::plan::LearnerLog;
 use crate::roles::member_state::MemberState;
-use crate::{InputTime, LearnerStatus, QuorumLink};
+use crate::{InputTime, LearnerDropReason, LearnerStatus, QuorumLink};
 
 /// The progress of a learner. It only advances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -141,6 +141,32 @@ impl LearnerHandler {
     pub(in crate::roles) fn on_snapshot_progress(&mut self, member: &MemberState, now: InputTime) {
         if !self.is_synced() {
             self.deadline = now.monotonic + member.settings.transfer_timeout();
+        }
+    }
+
+    /// The time limit that the learner has exceeded, if any.
+    pub(in crate::roles) fn check_timeouts(
+        &self,
+        member: &MemberState,
+        now: InputTime,
+    ) -> Result<(), LearnerDropReason> {
+        let timeout = member.settings.sync_timeout();
+        if let Some((zxid, deadline)) = self.oldest_unacked
+            && self.is_synced()
+            && deadline <= now.monotonic
+        {
+            return Err(LearnerDropReason::AckTimeout { zxid, timeout });
+        }
+        if now.monotonic < self.deadline {
+            return Ok(());
+        }
+        match self.stage {
+            // It sends nothing until it receives UPTODATE.
+            LearnerStage::NewLeaderAcked => Ok(()),
+            LearnerStage::Active => Err(LearnerDropReason::Silent(timeout)),
+            _ => Err(LearnerDropReason::SyncStalled(
+                member.settings.transfer_timeout(),
+            )),
         }
     }
 

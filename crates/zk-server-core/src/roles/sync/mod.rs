@@ -23,13 +23,13 @@ use core::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use zk_proto::quorum::{FromLeader, HistoryStage, put_proposal};
-use zk_proto::{Record as _, TxnHeader, Zxid};
+use zk_proto::{Record as _, ServerId, TxnHeader, Zxid};
 
 use super::context::RoleContext;
 use crate::memory::SnapshotPurpose;
 use crate::replica::Replica;
 use crate::sequencer::TxnSequencer;
-use crate::{Effect, QuorumEffect, QuorumLink};
+use crate::{Effect, LearnerDropReason, QuorumEffect, QuorumLink, QuorumWarning};
 pub(super) use learner_handler::{LearnerHandler, LearnerStage};
 use plan::{SyncPlan, choose_log_start, choose_plan};
 
@@ -276,6 +276,18 @@ fn send_history_tag(ctx: &mut RoleContext<'_>, learner: &LearnerHandler, link: Q
 /// Whether a snapshot would show uncommitted transactions to this server's clients.
 pub(super) fn must_delay_snapshot(replica: &Replica) -> bool {
     replica.is_awaiting_leader() && !replica.tail.is_empty()
+}
+
+/// Closes the link of a learner, and reports the reason to the operator.
+pub(super) fn drop_learner(
+    replica: &mut Replica,
+    link: QuorumLink,
+    server: Option<ServerId>,
+    reason: LearnerDropReason,
+) {
+    let warning = QuorumWarning::LearnerDropped { server, reason };
+    push_effect(replica, QuorumEffect::Warn(warning));
+    push_effect(replica, QuorumEffect::Close(link));
 }
 
 pub(super) fn push_effect(replica: &mut Replica, effect: QuorumEffect) {

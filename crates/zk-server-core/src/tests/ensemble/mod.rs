@@ -67,8 +67,9 @@ use super::{
 use crate::election::ElectionConfig;
 use crate::membership::KnownMemberships;
 use crate::{
-    ConnId, Core, CoreConfig, DisconnectCause, HistoryConflict, Input, InputTime, LearnerPort,
-    LeaveReason, MemberSettings, QuorumInput, QuorumLink, QuorumWarning, ViewId,
+    ConnId, Core, CoreConfig, DisconnectCause, HistoryConflict, Input, InputTime,
+    LearnerDropReason, LearnerPort, LeaveReason, MemberSettings, QuorumInput, QuorumLink,
+    QuorumWarning, ViewId,
 };
 
 const TICK: Duration = Duration::from_millis(100);

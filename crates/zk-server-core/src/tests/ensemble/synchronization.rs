@@ -566,3 +566,36 @@ fn a_received_snapshot_causes_no_second_one_as_a_follower_or_as_the_leader() {
         ensemble.assert_converged();
     }
 }
+
+#[test]
+fn a_leader_that_drops_a_learner_names_the_server_and_the_setting() {
+    type Fault = fn(&mut CoreEnsemble, ServerId);
+    let hang_log: Fault = |ensemble, id| {
+        ensemble.faults.hanging_log = Some(id);
+        ensemble.connect_and_create(ensemble.leader(), "/unacknowledged");
+    };
+    let freeze: Fault = |ensemble, id| ensemble.freeze(id);
+    let stall_sync: Fault = |ensemble, id| {
+        ensemble.faults.stalled_syncs.insert(id);
+        ensemble.kill(id);
+        ensemble.start_and_run(id, Duration::from_secs(1));
+        ensemble.freeze(id);
+    };
+    for (fault, expected) in [
+        (hang_log, "it has not acknowledged"),
+        (freeze, "it has sent nothing within syncLimit"),
+        (stall_sync, "no progress within initLimit plus syncLimit"),
+    ] {
+        let mut ensemble = CoreEnsemble::with_leader(3, 0);
+        let (leader, learner) = (ensemble.leader(), ensemble.followers()[0]);
+        ensemble.run_for(TICK * 20);
+        assert_eq!(ensemble.warnings, [], "an idle learner stays");
+        fault(&mut ensemble, learner);
+        ensemble.run_for(TICK * 20);
+        let (server, warning) = &ensemble.warnings[0];
+        let text = alloc::format!("{warning}");
+        assert_eq!(*server, leader);
+        assert!(text.starts_with(&format!("closing the link to server {learner}: ")));
+        assert!(text.contains(expected), "{text}");
+    }
+}

@@ -126,7 +126,13 @@ fn one_packet_does_not_use_up_the_epochs() {
         assert!(epoch < 10, "{epoch}");
     }
     let is_far_ahead = |(_, warning): &(ServerId, QuorumWarning)| {
-        matches!(warning, QuorumWarning::EpochFarAhead { .. })
+        matches!(
+            warning,
+            QuorumWarning::LearnerDropped {
+                reason: LearnerDropReason::EpochFarAhead { .. },
+                ..
+            }
+        )
     };
     assert!(ensemble.warnings.iter().any(is_far_ahead));
 }
