@@ -89,6 +89,9 @@ impl ChartPod {
     }
 
     pub(super) async fn check_joined(&self) -> Result<()> {
+        // Kubernetes shows this error in the events of the pod.
+        decisions::check_hosts(&self.names, &self.files.read_memberships()?)
+            .map_err(|reason| anyhow!(reason.explain(&self.names)))?;
         let members = self.files.read_members()?;
         let voters = members.iter().copied().filter(|id| id.is_voter());
         let reports = self.request_reports(voters).await;

@@ -2,6 +2,8 @@
 //!
 //! A pod that does not answer may have data, and so may a PVC that no pod mounts.
 
+use zk_proto::quorum::{EnsembleConfig, Host};
+
 use super::names::{ChartNames, PodId, PodIds, list_ids};
 use super::report::{PodReports, PodState};
 
@@ -67,6 +69,8 @@ pub(super) enum WaitReason {
     MissingLogs,
     UnknownFile(String),
     NoRestore,
+    /// The volume stores this host for this member, and the chart gives it another host.
+    HostMismatch(PodId, Host),
 }
 
 impl StartFacts {
@@ -135,6 +139,24 @@ pub(super) fn decide_restore(facts: &StartFacts) -> StartStep {
     } else {
         StartStep::Wait(WaitReason::NoRestore)
     }
+}
+
+/// Compares the stored hosts with the chart's names. With a copied volume, the server would connect
+/// to the original ensemble under the id of one of its members, and cause a split brain.
+///
+/// All members with the id of a pod count, because a removed server has no line of its own.
+pub(super) fn check_hosts(
+    names: &ChartNames,
+    memberships: &[EnsembleConfig],
+) -> Result<(), WaitReason> {
+    for (id, server) in memberships.iter().flat_map(EnsembleConfig::servers) {
+        let Some(id) = PodId::new(id.0) else { continue };
+        let mut hosts = server.addresses().iter().map(|address| &address.host);
+        if let Some(host) = hosts.find(|host| !names.is_host_of(id, host.as_str())) {
+            return Err(WaitReason::HostMismatch(id, host.clone()));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the next members, if they differ. Surplus servers leave. A wanted server joins once it
@@ -225,6 +247,13 @@ impl WaitReason {
             Self::NoRestore => format!(
                 "a restore needs the pod {} with empty volumes, and awaitRestore=true",
                 names.pod(PodId::FIRST)
+            ),
+            Self::HostMismatch(id, stored) => format!(
+                "the volume stores server.{id} as {stored}, but the chart names it {}, so the \
+                 server could join another ensemble; if the volume is a copy, follow \"Start from \
+                 copied volumes\" in docs/operators/kubernetes.md, and otherwise return to the \
+                 former namespace, name and clusterDomain",
+                names.host(*id)
             ),
         }
     }

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
+use zk_proto::quorum::EnsembleConfig;
 use zk_storage::{RealFileSystem, atomic};
 
 use super::decisions::VolumeContent;
@@ -103,10 +104,21 @@ impl PodFiles {
     /// The last members that the server has received from a leader, if any.
     pub(super) fn read_members(&self) -> Result<PodIds> {
         let config = read_if_exists(&self.config_path())?.unwrap_or_default();
-        match find_setting(&config, "dynamicConfigFile") {
-            Some(path) => Ok(list_members(&read_text(path.as_ref())?.parse()?)),
-            None => Ok(PodIds::new()),
-        }
+        Ok(
+            read_dynamic_config(&config)?
+                .map_or_else(PodIds::new, |members| list_members(&members)),
+        )
+    }
+
+    /// The `server.N` lines of `zoo.cfg`, and those of its `dynamicConfigFile`.
+    pub(super) fn read_memberships(&self) -> Result<Vec<EnsembleConfig>> {
+        let config = read_if_exists(&self.config_path())?.unwrap_or_default();
+        let lines: Vec<_> = config.lines().filter(|line| is_server_line(line)).collect();
+        let members = lines.join("\n").parse();
+        let describe_failure = || format!("cannot parse {}", self.config_path().display());
+        let mut memberships = vec![members.with_context(describe_failure)?];
+        memberships.extend(read_dynamic_config(&config)?);
+        Ok(memberships)
     }
 
     /// Writes the first members. Only with `begins_history` may the server vote without data.
@@ -127,7 +139,7 @@ impl PodFiles {
         let (config, settings) = (self.config_path(), self.chart_dir.join("zoo.cfg"));
         let (config, settings) = (read_text(&config)?, read_text(&settings)?);
         let is_about_members =
-            |line: &&str| line.starts_with("server.") || line.starts_with("dynamicConfigFile=");
+            |line: &&str| is_server_line(line) || line.starts_with("dynamicConfigFile=");
         let members = config.lines().filter(is_about_members);
         let lines: Vec<_> = settings.lines().chain(members).collect();
         self.write_config(&lines.join("\n"))?;
@@ -145,6 +157,21 @@ impl PodFiles {
         atomic::replace_file(&RealFileSystem, &dir, "zoo.cfg", text.as_bytes())?;
         Ok(())
     }
+}
+
+fn is_server_line(line: &str) -> bool {
+    line.starts_with("server.")
+}
+
+/// Returns `None` if `config`, the text of `zoo.cfg`, names no `dynamicConfigFile`.
+fn read_dynamic_config(config: &str) -> Result<Option<EnsembleConfig>> {
+    let Some(path) = find_setting(config, "dynamicConfigFile") else {
+        return Ok(None);
+    };
+    let members = read_text(path.as_ref())?.parse();
+    Ok(Some(
+        members.with_context(|| format!("cannot parse {path}"))?,
+    ))
 }
 
 /// The chart and the server write each setting as `key=value`. The last one counts.

@@ -77,6 +77,13 @@ impl ChartNames {
         format!("{}.{}", self.pod(id), self.domain)
     }
 
+    /// As in DNS, case and a trailing dot do not count.
+    pub(super) fn is_host_of(&self, id: PodId, host: &str) -> bool {
+        let expected = self.host(id);
+        let expected = expected.trim_end_matches('.');
+        host.trim_end_matches('.').eq_ignore_ascii_case(expected)
+    }
+
     /// The PVC of the volume with the pod's `dataDir`.
     pub(super) fn pvc(&self, id: PodId) -> String {
         format!("data-{}", self.pod(id))

@@ -43,6 +43,11 @@ impl ChartPod {
                 sleep(RETRY_INTERVAL).await;
             }
         }
+        while let Err(reason) = decisions::check_hosts(&self.names, &self.files.read_memberships()?)
+        {
+            log.print(&anyhow!(reason.explain(&self.names)));
+            sleep(RETRY_INTERVAL).await;
+        }
         self.files.prepare_start(self.id)?;
         let flags = env::var("SERVER_JVMFLAGS").unwrap_or_default();
         let path = self.files.config_path();

@@ -9,7 +9,7 @@ use super::WaitReason::{
     UnknownFile, UnusedPvc,
 };
 use super::*;
-use crate::pod::names::tests::ids;
+use crate::pod::names::tests::{ids, names};
 use crate::pod::report::PodReport;
 
 #[test]
@@ -27,6 +27,41 @@ fn an_empty_pod_joins_or_begins_only_if_no_data_may_exist() {
     ] {
         assert_eq!(decide_start(&facts(Empty, pods, pvcs)), step, "{pods}");
     }
+}
+
+#[test]
+fn each_stored_member_with_the_id_of_a_pod_needs_the_host_of_that_pod() {
+    for (line, mismatch) in [
+        ("server.2=zk-1.test:2888:3888:participant", None),
+        ("server.2=ZK-1.Test:2888:3888", None),
+        ("server.2=zk-1.test.:2888:3888", None),
+        ("server.2=zk-1.test:1:2;0.0.0.0:2181", None),
+        ("server.9=zk-8.test:1:2", None),
+        ("server.101=zk-observer-0.test:1:2:observer", None),
+        ("server.0=outside:1:2", None),
+        ("server.201=outside:1:2", None),
+        ("server.2=zk-1.prod:1:2", Some((2, "zk-1.prod"))),
+        ("server.2=zk-1.test.prod:1:2", Some((2, "zk-1.test.prod"))),
+        ("server.2=zk-1:1:2", Some((2, "zk-1"))),
+        ("server.2=zk-2.test:1:2", Some((2, "zk-2.test"))),
+        ("server.2=zk-1.test:1:2|zz:1:2", Some((2, "zz"))),
+        ("server.200=outside:1:2:observer", Some((200, "outside"))),
+    ] {
+        let members = format!("server.1=zk-0.test:1:2\n{line}").parse().unwrap();
+        let expected = mismatch
+            .map(|(number, host)| WaitReason::HostMismatch(id(number), Host::parse(host).unwrap()));
+        assert_eq!(check_hosts(&names(), &[members]).err(), expected, "{line}");
+    }
+}
+
+#[test]
+fn case_and_a_trailing_dot_in_the_cluster_domain_do_not_count() {
+    let names = ChartNames {
+        domain: "Test.".to_owned(),
+        ..names()
+    };
+    let members = "server.1=zk-0.test:1:2".parse().unwrap();
+    assert_eq!(check_hosts(&names, &[members]), Ok(()));
 }
 
 #[test]

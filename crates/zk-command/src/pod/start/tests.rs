@@ -1,9 +1,10 @@
-//! Where the super user's password goes.
+//! Where the super user's password goes, and with which volumes the server starts.
 
 use std::os::unix::fs::PermissionsExt as _;
 
 use super::*;
 use crate::cli::Cli;
+use crate::pod::files::PodFiles;
 use crate::pod::files::tests::create_files;
 use crate::pod::names::tests::{ids, names};
 
@@ -57,18 +58,62 @@ fn an_empty_pod_uses_the_client_port_of_other_pods_without_the_password() {
         let login = root.path().join("login");
         fs::write(root.path().join("chart/zoo.cfg"), setting).unwrap();
         write_login(&login, "super:test").unwrap();
-        let words = ["zk", "--tls", "--auth-file", login.to_str().unwrap()];
-        let pod = ChartPod {
-            id: PodId::FIRST,
-            addresses: Vec::new(),
-            namespace: String::new(),
-            names: names(),
-            files,
-            options: Cli::parse_words(&words.map(Into::into)).unwrap().options,
-        };
+        let pod = create_first_pod(files, &login);
         let config = pod.configure_peer_client(&ids(&[2, 3])).unwrap();
         assert_eq!(config.servers, servers);
         assert_eq!(config.java_tls.is_some(), has_tls);
         assert!(config.auth.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pod_with_a_copied_volume_waits_and_names_both_hosts() {
+    // The second membership lacks the pod itself.
+    for (is_dynamic, members) in [
+        (false, "server.1=zk-0.test:1:2\nserver.2=zk-1.prod:1:2"),
+        (true, "server.2=zk-1.prod:1:2"),
+    ] {
+        let (root, files) = create_files("data/conf/zoo.cfg");
+        let dynamic = root.path().join("members");
+        fs::write(&dynamic, members).unwrap();
+        let pointer = format!("dynamicConfigFile={}", dynamic.display());
+        let config = format!(
+            "tickTime=1\n{}",
+            if is_dynamic { &pointer } else { members }
+        );
+        fs::write(files.config_path(), &config).unwrap();
+        let pod = create_first_pod(files, &root.path().join("login"));
+
+        let start = tokio::time::timeout(100 * RETRY_INTERVAL, pod.serve()).await;
+        assert!(start.is_err(), "{start:?}");
+        assert_eq!(fs::read_to_string(pod.files.config_path()).unwrap(), config);
+        let refusal = pod.check_joined().await.unwrap_err().to_string();
+        for part in ["zk-1.prod", "zk-1.test", "Start from copied volumes"] {
+            assert!(refusal.contains(part), "{refusal}");
+        }
+    }
+}
+
+#[test]
+fn a_pod_accepts_the_members_that_it_has_written_and_volumes_without_members() {
+    // These are the files of Bitnami's chart.
+    let (_root, files) = create_files("data/myid data/version-2/snapshot.0 log/version-2/log.1");
+    let check = || decisions::check_hosts(&names(), &files.read_memberships().unwrap());
+    assert_eq!(check(), Ok(()));
+    let lines = names().server_lines(&ids(&[1, 2, 3, 101]));
+    files.write_members(&lines, false).unwrap();
+    files.prepare_start(PodId::FIRST).unwrap();
+    assert_eq!(check(), Ok(()));
+}
+
+fn create_first_pod(files: PodFiles, login: &Path) -> ChartPod {
+    let words = ["zk", "--tls", "--auth-file", login.to_str().unwrap()];
+    ChartPod {
+        id: PodId::FIRST,
+        addresses: Vec::new(),
+        namespace: String::new(),
+        names: names(),
+        files,
+        options: Cli::parse_words(&words.map(Into::into)).unwrap().options,
     }
 }
