@@ -1,8 +1,6 @@
 //! Follows `migrating-from-bitnami.md` while a client writes. The chart `bitnami-layout` stands in
 //! for Bitnami's chart.
 
-use std::process::Command;
-
 use tempfile::TempDir;
 use zk_tests::GuidePage;
 
@@ -108,13 +106,10 @@ impl<'a> GuideShell<'a> {
 
     fn follow(&self, heading: &str) {
         let script = [
-            vec!["kubectl() { command kubectl -n $HELM_NAMESPACE \"$@\"; }\n".to_owned()],
             self.page.commands("Name the ensemble"),
             self.page.commands(heading),
         ];
-        let mut bash = Command::new("bash");
-        bash.args(["-euo", "pipefail", "-c", &script.concat().concat()]);
-        bash.env("HELM_NAMESPACE", &self.namespace.name);
-        run_command(bash.current_dir(&self.directory), "");
+        self.namespace
+            .run_script(&script.concat().concat(), self.directory.path());
     }
 }

@@ -1,5 +1,6 @@
 //! A namespace in the cluster of `KUBECONFIG`, with one ensemble.
 
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
@@ -62,6 +63,15 @@ impl TestNamespace {
 
     pub(super) fn helm(&self, line: &str) -> String {
         run_command(&mut self.command("helm", line), "").0
+    }
+
+    /// Runs commands of a guide with this namespace as the current one. Returns their output.
+    pub(super) fn run_script(&self, script: &str, directory: &Path) -> String {
+        let kubectl = r#"kubectl() { command kubectl -n $HELM_NAMESPACE "$@"; }"#;
+        let mut bash = Command::new("bash");
+        bash.args(["-euo", "pipefail", "-c", &format!("{kubectl}\n{script}")]);
+        bash.env("HELM_NAMESPACE", &self.name);
+        run_command(bash.current_dir(directory), "").0
     }
 
     /// The values fit a small cluster, which may have fewer nodes than voters.
