@@ -4,6 +4,7 @@
 mod bitnami;
 mod client;
 mod cluster;
+mod copied_volumes;
 
 use std::process::Command;
 
