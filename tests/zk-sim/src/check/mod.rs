@@ -117,6 +117,9 @@ pub(crate) struct InvariantChecker {
     leaders_by_epoch: BTreeMap<u32, ServerIndex>,
     /// Since when no fault is active. From then on, no session may end that its client keeps alive.
     pub(crate) fault_free_since: Option<SimTime>,
+    /// The snapshots with which a server has started after a loss of files, and whose last
+    /// transaction it no longer has. As a leader, it cannot offer a DIFF from there.
+    pub(crate) lost_headers: BTreeSet<Zxid>,
     /// Whether most servers may have lost their data. Servers may then stop and raise alerts.
     pub(crate) has_lost_majority: bool,
     /// Whether servers have files that no protocol survives. Any of them may then stop for any
@@ -160,6 +163,7 @@ impl InvariantChecker {
             flushed_zxids: vec![Zxid::ZERO; plan.server_count()],
             leaders_by_epoch: BTreeMap::new(),
             fault_free_since: None,
+            lost_headers: BTreeSet::new(),
             has_lost_majority: false,
             has_arbitrary_files: false,
             is_ledger_closed: false,

@@ -181,6 +181,11 @@ impl SimServer {
         if ctx.plan.injected_bug == Some(InjectedBug::SnapshotHeaderForgotten) {
             loaded.state.last_txn = loaded.state.last_txn.filter(|_| loaded.report.txns > 0);
         }
+        if !self.has_intact_volume() && loaded.report.snapshot_txn.is_none() {
+            ctx.checker
+                .lost_headers
+                .insert(loaded.observer.snapshot_zxid);
+        }
         record_start_coverage(ctx, &loaded);
         let member = loaded.member.as_ref();
         let is_incomplete = member.is_some_and(|member| member.settings.history.is_incomplete);

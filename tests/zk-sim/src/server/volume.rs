@@ -3,7 +3,8 @@
 //! - A server starts from corrupt files with everything that it had flushed, or it quarantines all
 //!   of them. It then serves no client until it has a leader's data.
 //! - A server never treats intact files as corrupt.
-//! - A server that has missed nothing keeps its logs, which are its restore points.
+//! - A server that has missed nothing keeps its logs, which are its restore points, unless its
+//!   leader has lost its own.
 //! - A server stops only on a wrong volume, or if most servers have lost their data. Only in that
 //!   case may it report that a leader lacks committed transactions.
 
@@ -194,6 +195,7 @@ impl SimServer {
         let is_log = |path: &PathBuf| file_kind(path) == "log";
         if has_missed_nothing
             && self.is_compared_with_ledger(ctx)
+            && !ctx.checker.lost_headers.contains(&zxid)
             && data_files(&self.disk).iter().any(is_log)
         {
             let what = format!("gives up its restore points for a snapshot of its own {zxid}");
