@@ -20,7 +20,6 @@ const REGISTRY_PATH: &str = "/examples/web_service/services";
 const REPORT_PATH: &str = "/examples/web_service/report";
 /// Every second, so that you can watch it. `30 2 * * *` would be every night.
 const REPORT_TIMES: &str = "* * * * * *";
-const RECEIPT_JOBS_MAX: usize = 4;
 
 /// If an instance is killed, the others get its locks and jobs after this time.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -87,9 +86,8 @@ pub(crate) async fn run(servers: &str, id: &str, database_file: &str) -> Result<
 async fn run_jobs(shop: &Arc<Shop>, report: &CronJob, shutdown: &CancellationToken) -> Result<()> {
     let _shutdown_on_error = shutdown.drop_guard_ref();
     let send_receipt = |job| Arc::clone(shop).send_receipt(job);
-    let receipts = &shop.receipts;
     tokio::try_join!(
-        receipts.work(RECEIPT_JOBS_MAX, shutdown.clone(), send_receipt),
+        shop.receipts.run(shutdown.cancelled(), send_receipt),
         report.run(shutdown.clone(), |run| shop.write_report(run)),
     )?;
     Ok(())

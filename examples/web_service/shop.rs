@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Result;
-use zk_client::{Client, Json};
+use zk_client::Client;
 use zk_recipes::config::ConfigOptions;
 use zk_recipes::cron::CronRun;
+use zk_recipes::job_queue::JobQueueOptions;
 use zk_recipes::lock::MutexGuard;
-use zk_recipes::queue::{Job, QueueOptions};
-use zk_recipes::{Config, JobError, Mutex, Queue, escape_name};
+use zk_recipes::{Config, Job, JobError, JobQueue, Mutex, escape_name};
 
 use crate::database::{Database, PaymentId};
 use crate::settings::{SETTINGS_PATH, Settings, check_settings};
@@ -22,7 +22,7 @@ pub(crate) struct Shop {
     zk: Client,
     database: Database,
     pub(crate) settings: Config<Settings>,
-    pub(crate) receipts: Queue<PaymentId>,
+    pub(crate) receipts: JobQueue<PaymentId>,
 }
 
 pub(crate) enum PaymentResult {
@@ -36,15 +36,12 @@ impl Shop {
     /// This does not wait for ZooKeeper, so the service also starts during an outage.
     pub(crate) fn new(zk: &Client, database: Database) -> Self {
         let settings_options = ConfigOptions::default().check(check_settings);
-        let receipt_options = QueueOptions::default()
-            .work_max(Duration::from_secs(60))
-            .deliveries_max(8)
-            .redelivery_pause(Duration::from_secs(1));
+        let receipt_options = JobQueueOptions::default().timeout(Duration::from_secs(60));
         Self {
             zk: zk.clone(),
             database,
             settings: Config::with_options(zk, SETTINGS_PATH, settings_options),
-            receipts: Queue::with_options(zk, RECEIPTS_PATH, receipt_options.codec(Json)),
+            receipts: JobQueue::with_options(zk, RECEIPTS_PATH, receipt_options),
         }
     }
 
@@ -79,7 +76,7 @@ impl Shop {
     }
 
     pub(crate) async fn send_receipt(self: Arc<Self>, job: Job<PaymentId>) -> Result<(), JobError> {
-        let id = job.item();
+        let id = job.args();
         // From here on, the request that has added this job can no longer store its payment.
         drop(self.lock_order(&id.order).await?);
         if let Some(cents) = self.database.read_payment(id).await? {

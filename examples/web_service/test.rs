@@ -19,7 +19,8 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use zk_client::Client;
-use zk_recipes::{ConfigStore, Queue, Registry};
+use zk_recipes::job_queue::JobStats;
+use zk_recipes::{ConfigStore, JobQueue, Registry};
 use zk_testkit::{Ensemble, TestServer};
 
 /// The time limit for each wait, even on a busy machine.
@@ -69,9 +70,12 @@ async fn three_instances_survive_restarts_a_crash_and_a_failover() -> Result<()>
 
     // Each payment is one cent.
     let paid = callers.paid.get().to_string();
-    let receipts = Queue::new(&zk, "/examples/web_service/receipts");
-    wait_for("0", async || Ok(receipts.len().await?.to_string())).await?;
-    ensure!(receipts.dead_letters().await?.is_empty());
+    let receipts = JobQueue::<Value>::new(&zk, "/examples/web_service/receipts");
+    let no_jobs = format!("{:?}", JobStats::default());
+    wait_for(&no_jobs, async || {
+        Ok(format!("{:?}", receipts.stats().await?))
+    })
+    .await?;
     for select in [
         "SELECT SUM(paid_cents) FROM orders",
         "SELECT COUNT(*) FROM payments",

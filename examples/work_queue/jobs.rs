@@ -3,14 +3,11 @@
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use zk_client::{Client, Json};
-use zk_recipes::Queue;
-use zk_recipes::queue::QueueOptions;
+use zk_client::Client;
+use zk_recipes::JobQueue;
+use zk_recipes::job_queue::JobQueueOptions;
 
 const JOBS_PATH: &str = "/examples/work_queue/jobs";
-
-/// The path of jobs that have failed too often.
-pub(crate) const DEAD_LETTER_PATH: &str = "/examples/work_queue/jobs-dead";
 
 /// An image to resize.
 #[derive(Debug, Serialize, Deserialize)]
@@ -20,12 +17,12 @@ pub(crate) struct ResizeJob {
     pub(crate) width: u32,
 }
 
-pub(crate) fn job_queue(zk: &Client) -> Queue<ResizeJob> {
-    // The seven pauses between the attempts take two minutes, so a job outlasts a short outage.
-    let options = QueueOptions::default()
-        .deliveries_max(8)
-        .redelivery_pause(Duration::from_secs(1));
-    Queue::with_options(zk, JOBS_PATH, options.codec(Json))
+pub(crate) fn job_queue(zk: &Client) -> JobQueue<ResizeJob> {
+    let options = JobQueueOptions::default()
+        .concurrency(2)
+        // A job that hangs would otherwise keep its slot for ever.
+        .timeout(Duration::from_secs(60));
+    JobQueue::with_options(zk, JOBS_PATH, options)
 }
 
 /// Adds a job for each image.
@@ -47,13 +44,14 @@ pub(crate) async fn enqueue_images(
 pub(crate) async fn print_counts(servers: &str) -> anyhow::Result<()> {
     let zk = Client::connect(servers).await?;
     let queue = job_queue(&zk);
-    let dead = Queue::new(&zk, DEAD_LETTER_PATH);
     let mut counts = None;
     loop {
-        let now = (queue.len().await?, dead.len().await?);
-        if counts.replace(now) != Some(now) {
-            println!("images: {} to do, {} given up", now.0, now.1);
+        let stats = queue.stats().await?;
+        let unfinished = stats.ready + stats.running + stats.delayed;
+        if counts != Some((unfinished, stats.dead)) {
+            println!("images: {unfinished} to do, {} dead", stats.dead);
         }
+        counts = Some((unfinished, stats.dead));
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }

@@ -5,15 +5,16 @@ mod jobs;
 mod worker;
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use rustix::process::Signal;
-use zk_client::{Client, Json};
+use zk_client::Client;
 use zk_examples::ProcessTimeline;
-use zk_recipes::Queue;
-use zk_recipes::queue::QueueOptions;
+use zk_recipes::JobQueue;
+use zk_recipes::job_queue::{JobRecord, JobState};
 
-use crate::jobs::{DEAD_LETTER_PATH, ResizeJob};
+use crate::jobs::ResizeJob;
 use crate::worker::{RESIZED_LINE_PREFIX, STARTED_LINE_PREFIX};
 
 #[tokio::main(flavor = "current_thread")]
@@ -45,22 +46,13 @@ async fn run_demo(servers: &str) -> anyhow::Result<()> {
     timeline.signal(&worker, Signal::KILL, "<-- kill -KILL")?;
 
     let zk = Client::connect(servers).await?;
-    let mut dead = Queue::<ResizeJob>::with_options(
-        &zk,
-        DEAD_LETTER_PATH,
-        QueueOptions::default().codec(Json),
-    )
-    .deliveries();
-    let dead = timeline
-        .print_during(dead.next())
-        .await
-        .context("no queue")??;
-    let image = dead.item().image.clone();
+    let queue = jobs::job_queue(&zk);
+    let dead = timeline.print_during(wait_for_dead_letter(&queue)).await?;
+    let ResizeJob { image, .. } = serde_json::from_str(&dead.args)?;
     timeline.print("operator", &format!("puts image {image} back, width 640"));
-    jobs::job_queue(&zk)
-        .put(&ResizeJob { image, width: 640 })
-        .await?;
-    dead.ack().await?;
+    // A crash between these two calls leaves the dead letter, and loses no job.
+    queue.put(&ResizeJob { image, width: 640 }).await?;
+    queue.delete_dead(&dead.name).await?;
 
     let mut resized = BTreeSet::new();
     while resized.len() < 5 {
@@ -74,4 +66,13 @@ async fn run_demo(servers: &str) -> anyhow::Result<()> {
     }
     println!("All images are resized.");
     Ok(())
+}
+
+async fn wait_for_dead_letter(queue: &JobQueue<ResizeJob>) -> anyhow::Result<JobRecord> {
+    loop {
+        if let Some(dead) = queue.list(JobState::Dead, 1).await?.pop() {
+            return Ok(dead);
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }

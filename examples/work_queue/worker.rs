@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
-use zk_client::{CancellationToken, Client};
-use zk_recipes::JobError;
-use zk_recipes::queue::Job;
+use zk_client::Client;
+use zk_recipes::{Job, JobError};
 
 use crate::jobs::{self, ResizeJob};
 
@@ -18,38 +17,26 @@ pub(crate) const RESIZED_LINE_PREFIX: &str = "has resized image ";
 /// The time that a worker needs for an image.
 const TIME_PER_IMAGE: Duration = Duration::from_millis(300);
 
-/// The number of jobs that a worker runs at the same time.
-const JOBS_MAX: usize = 2;
-
 /// Works until the process receives the signal TERM, and then finishes its jobs.
 pub(crate) async fn run(servers: &str) -> anyhow::Result<()> {
     // The worker logs each failed job.
     zk_examples::print_warnings();
     let mut terminate = signal(SignalKind::terminate())?;
-    let shutdown = CancellationToken::new();
-    let on_signal = shutdown.clone();
-    tokio::spawn(async move {
-        terminate.recv().await;
-        on_signal.cancel();
-    });
-
     let zk = Client::builder()
         .servers(servers)
-        // If this worker is killed, other workers get its jobs after this time.
+        // If this worker is killed, other workers retry its jobs after this time.
         .disconnect_timeout(Duration::from_secs(1))
         .connect_in_background()?;
-    Ok(jobs::job_queue(&zk)
-        .work(JOBS_MAX, shutdown, resize)
-        .await?)
+    Ok(jobs::job_queue(&zk).run(terminate.recv(), resize).await?)
 }
 
 /// The worker removes the job from the queue after `Ok`. If the process is killed just before that,
 /// another worker does the job again. So this function must be safe to repeat.
 async fn resize(job: Job<ResizeJob>) -> Result<(), JobError> {
-    let ResizeJob { image, width } = job.item();
+    let ResizeJob { image, width } = job.args();
     println!("{STARTED_LINE_PREFIX}{image}");
     if *width == 0 {
-        // Any other error would be tried again after a pause.
+        // Any other error would be retried after a backoff.
         return Err(JobError::permanent("the width is 0"));
     }
     tokio::time::sleep(TIME_PER_IMAGE).await;

@@ -2,6 +2,6 @@
 //! console. These items can change in any release.
 
 pub use crate::layout::{
-    Access, CRON_ELECTION, Contender, ContenderQueue, Family, ItemKey, LockKind, Position,
-    REVOKE_REQUEST, Rank,
+    Access, CRON_ELECTION, Contender, ContenderQueue, Family, ItemKey, JobDirectory, LockKind,
+    Position, REVOKE_REQUEST, Rank,
 };

@@ -25,7 +25,7 @@
 //! | elections | [`LeaderLatch`], [`LeaderSelector`], [`LeaderView`] |
 //! | barriers | [`Barrier`], [`DoubleBarrier`] |
 //! | queues | [`Queue`], [`PriorityQueue`], [`DelayQueue`] |
-//! | scheduled jobs | [`CronJob`] |
+//! | jobs | [`JobQueue`], [`CronJob`] |
 //! | values | [`AtomicValue`], [`AtomicLong`], [`SharedValue`], [`SharedCount`] |
 //! | ids | [`IdAllocator`], [`WorkerIds`] |
 //! | caches | [`NodeCache`], [`ChildrenCache`], [`TreeCache`] |
@@ -70,6 +70,8 @@
 //! | `zk_recipes_leader` | gauge | 1 while this process leads the election at `path` |
 //! | `zk_recipes_config_stale` | gauge | the number of stale [`Config`]s for `path` |
 //! | `zk_recipes_jobs_total` | counter | attempts of the jobs at `path`, by `result` |
+//! | `zk_recipes_queue_jobs` | gauge | jobs in the [`JobQueue`] at `path`, by `state` |
+//! | `zk_recipes_queue_oldest_ready_seconds` | gauge | age of its oldest ready job, or 0 |
 //! | `zk_recipes_job_wait_seconds` | histogram | time for which a job was due before an attempt |
 //! | `zk_recipes_job_seconds` | histogram | time for which a handler ran |
 //! | `zk_recipes_cron_last_success_seconds` | gauge | Unix time of the last successful run |
@@ -94,6 +96,7 @@ mod guard;
 #[cfg(all(doc, not(doctest)))]
 pub mod guide;
 mod job;
+pub mod job_queue;
 mod layout;
 pub mod lock;
 pub mod queue;
@@ -118,6 +121,7 @@ pub use group::{Fleet, Group, PersistentNode, TtlNode};
 pub use guard::term::{LossPolicy, Term};
 pub use guard::{AnyGuard, Guard};
 pub use job::JobError;
+pub use job_queue::{Job, JobQueue};
 pub use layout::{Layout, escape_name};
 pub use lock::options::LockOptions;
 pub use lock::{MultiLock, Mutex, RwLock, Semaphore};

@@ -17,7 +17,7 @@ pub enum Resource {
     Membership,
     /// A number of [`WorkerIds`](crate::WorkerIds).
     WorkerId,
-    /// An item of a queue or of a [`Partitioner`](crate::Partitioner).
+    /// A job, or an item of a queue or of a [`Partitioner`](crate::Partitioner).
     Item,
     /// A task of a [`TaskPool`](crate::TaskPool).
     Task,

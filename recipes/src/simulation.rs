@@ -58,6 +58,14 @@ pub(crate) fn acl_poll_interval() -> Duration {
     ACL_POLL_INTERVAL.get().unwrap_or(DEFAULT_ACL_POLL_INTERVAL)
 }
 
+/// The name of this machine. A seeded run must write the same bytes on each machine.
+pub(crate) fn host_name() -> Option<String> {
+    if NEXT_SEED.get().is_some() {
+        return Some("simulated".to_owned());
+    }
+    Some(hostname::get().ok()?.to_string_lossy().into_owned())
+}
+
 fn with_value<V, T>(
     key: &'static LocalKey<Cell<Option<V>>>,
     value: V,

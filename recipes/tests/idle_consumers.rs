@@ -2,18 +2,23 @@
 //!
 //! The clock advances only when a test says so. So a slow machine lets no further consumer claim.
 
+use std::future::{pending, ready};
 use std::time::{Duration, SystemTime};
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::advance;
-use zk_recipes::{DelayQueue, Queue};
+use zk_client::Client;
+use zk_recipes::{DelayQueue, Job, JobQueue, Queue};
 use zk_testkit::{ErrorCode, OpCode};
 
 use crate::common::clock::{freeze_clock, start_server_on_real_clock};
 use crate::common::{ProxiedClient, or_timeout, start_with_client};
 use crate::extensions::body_bytes;
+
+/// Each event contains the path, so it has a usual length.
+const JOBS_PATH: &str = "/jobs/resize";
 
 /// The consumers whose delays end within one step collide, as if a claim took this long.
 const STEP: Duration = Duration::from_millis(5);
@@ -21,22 +26,37 @@ const STEP: Duration = Duration::from_millis(5);
 #[tokio::test(start_paused = true)]
 async fn the_bytes_of_an_item_do_not_depend_on_the_backlog() {
     let _clock = freeze_clock();
-    for has_claims in [false, true] {
-        let bytes = measure_bytes(4, 1000, has_claims).await;
+    for way in [ConsumeWay::Items, ConsumeWay::Deliveries] {
+        let bytes = measure_bytes(4, 1000, way).await;
         assert!(bytes.per_item <= 4000, "{bytes:?}");
         assert_eq!(bytes.per_idle_second, 0);
     }
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_bytes_of_a_job_do_not_depend_on_the_delayed_jobs() {
+    let _clock = freeze_clock();
+    let bytes = measure_bytes(4, 1000, ConsumeWay::Jobs).await;
+    assert!(bytes.per_item <= 4000, "{bytes:?}");
+    assert!(bytes.per_idle_second <= 4 * 200, "{bytes:?}");
+}
+
+#[tokio::test(start_paused = true)]
 #[ignore = "long: cargo xtask test slow"]
 async fn two_hundred_idle_sessions_stay_within_their_budget() {
     let _clock = freeze_clock();
-    for has_claims in [false, true] {
-        let bytes = measure_bytes(200, 0, has_claims).await;
+    for way in [ConsumeWay::Items, ConsumeWay::Deliveries, ConsumeWay::Jobs] {
+        let bytes = measure_bytes(200, 0, way).await;
         assert!(bytes.per_item <= 100_000, "{bytes:?}");
         assert!(bytes.per_idle_second <= 200 * 200, "{bytes:?}");
     }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ConsumeWay {
+    Items,
+    Deliveries,
+    Jobs,
 }
 
 /// The bytes of all consumers.
@@ -47,17 +67,21 @@ struct ConsumerBytes {
 }
 
 /// `backlog` is the number of items that are not due.
-async fn measure_bytes(consumers: usize, backlog: usize, has_claims: bool) -> ConsumerBytes {
+async fn measure_bytes(consumers: usize, backlog: usize, way: ConsumeWay) -> ConsumerBytes {
     const ITEMS: usize = 5;
     const IDLE_SECONDS: usize = 60;
     let server = start_server_on_real_clock().await;
     let producer = ProxiedClient::connect(&server).await;
     let delayed = DelayQueue::new(&producer.zk, "/q");
     let tomorrow = SystemTime::now() + Duration::from_secs(86_400);
-    delayed
-        .put_all(vec![(tomorrow, ""); backlog])
-        .await
-        .unwrap();
+    let jobs = JobQueue::new(&producer.zk, JOBS_PATH);
+    if way == ConsumeWay::Jobs {
+        let puts = (0..backlog).map(|_| jobs.put_at(tomorrow, &()));
+        try_join_all(puts).await.unwrap();
+    } else {
+        let items = vec![(tomorrow, ""); backlog];
+        delayed.put_all(items).await.unwrap();
+    }
 
     let (done_sender, mut done) = mpsc::unbounded_channel();
     let mut tasks = JoinSet::new();
@@ -65,8 +89,7 @@ async fn measure_bytes(consumers: usize, backlog: usize, has_claims: bool) -> Co
     for _ in 0..consumers {
         let client = ProxiedClient::connect(&server).await;
         let watches = client.proxy.wait_for_request(OpCode::ADD_WATCH);
-        let queue = Queue::new(&client.zk, "/q");
-        tasks.spawn(consume(queue, has_claims, done_sender.clone()));
+        tasks.spawn(consume(client.zk.clone(), way, done_sender.clone()));
         or_timeout(watches).await;
         clients.push(client);
     }
@@ -75,6 +98,7 @@ async fn measure_bytes(consumers: usize, backlog: usize, has_claims: bool) -> Co
     let start = sum_bytes(&clients);
     for _ in 0..ITEMS {
         match backlog {
+            _ if way == ConsumeWay::Jobs => jobs.put(&()).await.unwrap(),
             0 => Queue::new(&producer.zk, "/q").put("").await.unwrap(),
             _ => delayed.put_after(Duration::ZERO, "").await.unwrap(),
         }
@@ -96,11 +120,17 @@ async fn measure_bytes(consumers: usize, backlog: usize, has_claims: bool) -> Co
     }
 }
 
-async fn consume(queue: Queue, has_claims: bool, done: mpsc::UnboundedSender<()>) {
+async fn consume(zk: Client, way: ConsumeWay, done: mpsc::UnboundedSender<()>) {
+    if way == ConsumeWay::Jobs {
+        let handler = |_: Job<()>| ready(done.send(()).map_err(Into::into));
+        let jobs = JobQueue::new(&zk, JOBS_PATH);
+        return jobs.run(pending::<()>(), handler).await.unwrap();
+    }
+    let queue = Queue::new(&zk, "/q");
     let mut items = queue.items();
     let mut deliveries = queue.deliveries();
     loop {
-        if has_claims {
+        if way == ConsumeWay::Deliveries {
             let delivery = deliveries.next().await.unwrap().unwrap();
             delivery.ack().await.unwrap();
         } else {

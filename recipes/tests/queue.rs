@@ -18,9 +18,8 @@ use crate::common::{
     start_with_proxied_clients, use_test_runtime,
 };
 
-/// Its consumers give up any other item at once.
 fn number_queue(zk: &Client, path: &str) -> Queue<u32> {
-    let options = QueueOptions::default().undecodable_age_max(Duration::ZERO);
+    let options = QueueOptions::default();
     Queue::with_options(zk, path, options.codec(Json))
 }
 
@@ -142,26 +141,6 @@ async fn a_consumer_that_stops_polling_does_not_keep_an_item() {
     }
 }
 
-#[tokio::test]
-async fn an_item_that_is_delivered_too_often_moves_to_the_dead_items() {
-    let (_server, zk) = start_with_client().await;
-    let queue = Queue::with_options(&zk, "/q", in_strict_order().deliveries_max(2));
-    queue.put("bad").await.unwrap();
-    queue.put("good").await.unwrap();
-    let mut deliveries = queue.deliveries();
-    for earlier in 0..2 {
-        let delivery = next_delivery(&mut deliveries).await;
-        assert_eq!(delivery.item(), "bad");
-        assert_eq!(delivery.earlier_deliveries(), earlier);
-        or_timeout(delivery.nack()).await.unwrap();
-    }
-    let good = next_delivery(&mut deliveries).await;
-    assert_eq!(good.item(), "good");
-    or_timeout(good.ack()).await.unwrap();
-    assert_eq!(sorted_children(&zk, "/q-dead").await, ["queue-0000000000"]);
-    assert!(queue.is_empty().await.unwrap());
-}
-
 #[zk_testkit::test(check_leaks)]
 async fn producers_wait_while_the_queue_is_full(zk: Client) {
     let queue = Queue::with_options(&zk, "/q", QueueOptions::default().items_max(2));
@@ -225,9 +204,9 @@ struct Job {
 }
 
 #[tokio::test]
-async fn old_items_that_cannot_be_decoded_move_to_the_dead_items() {
+async fn items_that_cannot_be_decoded_stay_and_block_no_other_item() {
     let (_server, zk) = start_with_client().await;
-    let options = QueueOptions::default().undecodable_age_max(Duration::ZERO);
+    let options = in_strict_order();
     let queue = Queue::<Job>::with_options(&zk, "/q", options.codec(Json));
     for number in 0..2 {
         Queue::new(&zk, "/q").put("not a job").await.unwrap();
@@ -240,9 +219,8 @@ async fn old_items_that_cannot_be_decoded_move_to_the_dead_items() {
     drop(deliveries);
     let item = or_timeout(queue.items().next()).await.unwrap().unwrap();
     assert_eq!(item, Job { number: 1 });
-    assert!(queue.is_empty().await.unwrap());
-    let dead_items = sorted_children(&zk, "/q-dead").await;
-    assert_eq!(dead_items, ["queue-0000000000", "queue-0000000002"]);
+    let left = sorted_children(&zk, "/q").await;
+    assert_eq!(left, ["queue-0000000000", "queue-0000000002"]);
 }
 
 #[zk_testkit::test(check_leaks)]
@@ -304,24 +282,10 @@ async fn each_item_is_acknowledged_once_although_consumers_fail() {
     assert!(done.values().all(|count| *count == 1), "{done:?}");
 }
 
-/// The names of the items repeat after the directory of the queue was deleted.
 #[tokio::test]
-async fn two_dead_items_with_the_same_name_are_both_kept() {
-    let (_server, zk) = start_with_client().await;
-    for _ in 0..2 {
-        Queue::new(&zk, "/q").put("not a number").await.unwrap();
-        let numbers = number_queue(&zk, "/q");
-        numbers.put(&1).await.unwrap();
-        assert_eq!(or_timeout(numbers.items().next()).await, Some(Ok(1)));
-        zk.delete("/q").await.unwrap();
-    }
-    assert_eq!(sorted_children(&zk, "/q-dead").await.len(), 2);
-}
-
-#[tokio::test]
-async fn a_lost_reply_does_not_count_as_a_delivery() {
+async fn a_delivery_and_its_acknowledgement_survive_lost_replies() {
     let (_server, [client]) = start_with_proxied_clients().await;
-    let queue = Queue::with_options(&client.zk, "/q", QueueOptions::default().deliveries_max(1));
+    let queue = Queue::new(&client.zk, "/q");
     queue.put("a").await.unwrap();
     client.zk.ensure("/q-claims").await.unwrap();
     let lost = client.proxy.drop_reply(OpCode::MULTI);
@@ -402,7 +366,7 @@ async fn a_batch_with_a_lost_claim_is_not_acknowledged() {
 }
 
 #[tokio::test]
-async fn a_batch_waits_until_it_fits_and_skips_dead_items() {
+async fn a_batch_waits_until_it_fits_and_skips_undecodable_items() {
     use_test_runtime();
     let (_server, zk) = start_with_client().await;
     let queue = Queue::with_options(&zk, "/q", QueueOptions::default().items_max(4));
@@ -411,7 +375,7 @@ async fn a_batch_waits_until_it_fits_and_skips_dead_items() {
     assert!(attempt.is_none());
     let batch = or_timeout(number_queue(&zk, "/q").item_batches(9).next()).await;
     assert_eq!(batch, Some(Ok(vec![1, 2])));
-    assert_eq!(sorted_children(&zk, "/q-dead").await.len(), 1);
+    assert_eq!(take_item(&mut queue.items()).await, "not a number");
     let refused = or_timeout(queue.put_all(["0"; 5])).await;
     assert!(matches!(refused, Err(Error::InvalidArgument { .. })));
     or_timeout(queue.put_all(["0"; 4])).await.unwrap();
@@ -649,7 +613,7 @@ async fn a_tenant_needs_rights_only_on_the_path_of_the_queue() {
     }
     let options = QueueOptions::default().items_max(3);
     let bytes = Queue::with_options(&zk, "/tenants/q", options);
-    bytes.put_all(["no number", "1", "2"]).await.unwrap();
+    bytes.put_all(["1", "2"]).await.unwrap();
     let numbers = number_queue(&zk, "/tenants/q");
     let first = or_timeout(numbers.deliveries().next())
         .await
@@ -663,7 +627,6 @@ async fn a_tenant_needs_rights_only_on_the_path_of_the_queue() {
     tokio::try_join!(first.ack(), second.ack()).unwrap();
     assert_eq!(take_item(&mut bytes.items()).await, "3");
     assert!(bytes.is_empty().await.unwrap());
-    assert_eq!(sorted_children(&zk, "/tenants/q/.zk-dead").await.len(), 1);
     assert_eq!(sorted_children(&admin, "/tenants").await, ["q"]);
 }
 
@@ -692,8 +655,6 @@ async fn an_error_names_the_invalid_argument(zk: Client) {
     for (name, path, options) in [
         ("path", "q", options()),
         ("claims", "/q", options().claims("/q")),
-        ("dead", "/q", options().dead("dead")),
-        ("deliveries_max", "/q", options().deliveries_max(0)),
         ("work_max", "/q", options().work_max(Duration::ZERO)),
         ("items_max", "/q", options().items_max(0)),
     ] {
@@ -856,36 +817,6 @@ async fn consumers_with_different_chroots_share_the_claims_or_are_refused() {
 }
 
 #[tokio::test]
-async fn the_longest_item_moves_to_the_dead_letters() {
-    use_test_runtime();
-    let (_server, [ProxiedClient { zk, proxy }]) = start_with_proxied_clients().await;
-    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().deliveries_max(1));
-    let mut bytes = 0xf_ffff - 100;
-    while queue.put(vec![7; bytes]).await.is_err() {
-        bytes -= 1;
-    }
-    assert!(bytes < 0xf_ffff - 100, "a longer item may fit");
-    let mut deliveries = queue.deliveries();
-    let delivery = or_timeout(deliveries.next()).await.unwrap().unwrap();
-    // An older dead letter has the same name, and the first move stops after the copy.
-    zk.ensure("/q-dead/queue-0000000000").await.unwrap();
-    let refused = proxy.inject_error(OpCode::MULTI, ErrorCode::BAD_VERSION);
-    delivery.nack().await.unwrap_err();
-    or_timeout(async {
-        while !queue.is_empty().await.unwrap() {
-            assert!(run_until_blocked(&zk, deliveries.next()).await.is_none());
-        }
-    })
-    .await;
-    or_timeout(refused.wait_until_triggered()).await;
-    let dead = Queue::new(&zk, "/q-dead");
-    assert_eq!(dead.len().await, Ok(2));
-    let mut items = dead.items();
-    assert_eq!(take_item(&mut items).await, "");
-    assert_eq!(take_item(&mut items).await.len(), bytes);
-}
-
-#[tokio::test]
 async fn each_item_of_a_znode_with_several_items_is_delivered() {
     let (_server, zk) = start_with_client().await;
     let two_items = b"\0\x01\0\x01\x01\0\0\0\x01a\x01\0\0\0\x01b\x02";
@@ -894,7 +825,7 @@ async fn each_item_of_a_znode_with_several_items_is_delivered() {
         .sequential()
         .await
         .unwrap();
-    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().deliveries_max(1));
+    let queue = Queue::new(&zk, "/q");
     queue.put("c").await.unwrap();
     let mut deliveries = queue.deliveries();
     for item in ["a", "b", "c"] {
@@ -903,20 +834,6 @@ async fn each_item_of_a_znode_with_several_items_is_delivered() {
         delivery.ack().await.unwrap();
     }
     assert_eq!(queue.len().await, Ok(0));
-}
-
-#[tokio::test]
-async fn a_dead_item_is_as_protected_as_the_item() {
-    let (_server, zk) = start_with_client().await;
-    let acl = [Acl::new(Perms::ALL, Id::new("ip", "127.0.0.1"))];
-    zk.ensure("/q").await.unwrap();
-    Queue::new(&zk.with_acl(acl.clone()), "/q")
-        .put_all(["secret", "7"])
-        .await
-        .unwrap();
-    let mut numbers = number_queue(&zk, "/q").items();
-    assert_eq!(or_timeout(numbers.next()).await, Some(Ok(7)));
-    assert_eq!(zk.get_acl("/q-dead/queue-0000000000").await.unwrap().0, acl);
 }
 
 #[tokio::test]

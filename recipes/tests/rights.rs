@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use zk_client::{Acl, Client, ErrorKind, Id, Json, Outcome, Perms};
+use zk_client::{Acl, Client, ErrorKind, Id, Outcome, Perms};
 use zk_recipes::queue::{QueueFormat, QueueOptions};
 use zk_recipes::{AtomicLong, Config, ConfigStore, Queue, Registry, Semaphore, ServiceInstance};
 use zk_testkit::{TestServer, client_builder};
 
-use crate::common::{or_timeout, start_server, start_with_client};
+use crate::common::{or_timeout, start_server, start_with_client, use_test_runtime};
 use crate::warnings::record_warnings;
 
 const WITHOUT_ADMIN: Perms = Perms::ALL.difference(Perms::ADMIN);
@@ -131,6 +131,7 @@ async fn a_default_acl_protects_a_service_in_a_registry_that_all_may_join() {
 
 /// Creates `/q` with [`TWO_ITEMS`]. The returned client may only read and remove items.
 async fn start_with_consumer() -> (TestServer, Client) {
+    use_test_runtime();
     let (server, zk) = start_with_client().await;
     zk.ensure("/q").await.unwrap();
     zk.create(FIRST_ITEM, TWO_ITEMS).await.unwrap();
@@ -155,24 +156,16 @@ async fn a_consumer_needs_only_the_rights_of_curators_consumer() {
 }
 
 #[tokio::test]
-async fn a_consumer_that_may_not_add_items_can_move_one_to_the_dead_items() {
+async fn a_consumer_that_may_not_put_an_item_back_warns_of_its_loss() {
     let (_server, zk) = start_with_consumer().await;
-    let options = QueueOptions::default().undecodable_age_max(Duration::ZERO);
-    let mut numbers = Queue::<u32>::with_options(&zk, "/q", options.codec(Json)).items();
-    let mut dead = Queue::new(&zk, "/q-dead").items();
-    tokio::select! {
-        item = numbers.next() => panic!("{item:?}"),
-        item = or_timeout(dead.next()) => assert_eq!(item.unwrap().unwrap(), "a"),
-    }
-}
-
-#[tokio::test]
-async fn an_item_that_may_not_be_put_back_moves_to_the_dead_items() {
-    let (_server, zk) = start_with_consumer().await;
-    for (path, expected) in [("/q", "a"), ("/q-dead", "b")] {
-        let item = or_timeout(Queue::new(&zk, path).items().next()).await;
-        assert_eq!(item.unwrap().unwrap(), expected);
-    }
+    let log = record_warnings(async {
+        assert_eq!(
+            Queue::new(&zk, "/q").items().next().await.unwrap().unwrap(),
+            "a"
+        );
+        assert!(zk.close(Duration::MAX).await.session_closed);
+    });
+    assert!(log.await.contains("so it is lost"));
 }
 
 #[tokio::test]

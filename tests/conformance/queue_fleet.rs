@@ -5,12 +5,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use futures::FutureExt;
+use futures::future::pending;
+use futures::{FutureExt, TryStreamExt};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
-use zk_client::CancellationToken;
-use zk_recipes::queue::{Job, QueueFormat, QueueOptions};
-use zk_recipes::{DelayQueue, PriorityQueue, Queue};
+use zk_client::Handle;
+use zk_recipes::job_queue::JobQueueOptions;
+use zk_recipes::queue::{Delivery, QueueFormat, QueueOptions};
+use zk_recipes::{DelayQueue, Job, JobQueue, PriorityQueue, Queue};
 
 use super::Verdict::{self, Empty};
 use super::network::Role;
@@ -118,6 +120,7 @@ fn check_fleet(
     script: impl AsyncFnOnce(QueueFleet) -> Result<()>,
 ) -> Result<Verdict> {
     let kind = match cell.name.split('/').next() {
+        Some("JobQueue") => QueueKind::Jobs,
         Some("Queue deliveries") => QueueKind::Plain,
         Some("PriorityQueue of kazoo") => QueueKind::Priority,
         Some("DelayQueue") => QueueKind::Delay,
@@ -144,6 +147,7 @@ fn check_fleet(
 
 #[derive(Clone, Copy)]
 enum QueueKind {
+    Jobs,
     Plain,
     Priority,
     Delay,
@@ -167,16 +171,6 @@ struct QueueFleet {
 }
 
 impl QueueFleet {
-    fn options(&self) -> QueueOptions {
-        let options = QueueOptions::default()
-            .deliveries_max(8)
-            .redelivery_pause(SECOND);
-        match self.kind {
-            QueueKind::Priority => options.format(QueueFormat::KazooLocking),
-            QueueKind::Plain | QueueKind::Delay => options,
-        }
-    }
-
     /// Starts a worker with a session of its own.
     async fn start_host(&mut self, role: Role, health: HostHealth) -> Result<()> {
         let host = self.host_count;
@@ -192,46 +186,42 @@ impl QueueFleet {
             .await?;
 
         let attempts = Rc::clone(&self.attempts);
-        let handler = move |_: Job| {
+        let work = move || {
             attempts.borrow_mut().push((host, Instant::now()));
             match health {
                 HostHealth::Healthy => sleep(SECOND).map(Ok).boxed(),
                 HostHealth::Broken => async { Err("the disk is full".into()) }.boxed(),
             }
         };
-        let (path, options) = (self.run.actors.peer.path.clone(), self.options());
-        let (kind, shutdown) = (self.kind, CancellationToken::new());
-        spawn_local(async move {
-            match kind {
-                QueueKind::Plain => {
-                    let queue = Queue::with_options(&zk, path, options);
-                    queue.work(JOBS_PER_HOST, shutdown, handler).await
-                }
-                QueueKind::Priority => {
-                    let queue = PriorityQueue::with_options(&zk, path, options);
-                    queue.work(JOBS_PER_HOST, shutdown, handler).await
-                }
-                QueueKind::Delay => {
-                    let queue = DelayQueue::with_options(&zk, path, options);
-                    queue.work(JOBS_PER_HOST, shutdown, handler).await
-                }
+        let path = &self.run.actors.peer.path;
+        let deliveries = match self.kind {
+            QueueKind::Jobs => {
+                let jobs = JobQueue::with_options(&zk, path, job_options());
+                spawn_local(async move { jobs.run(pending::<()>(), |_: Job<()>| work()).await });
+                return Ok(());
             }
-        });
+            QueueKind::Plain => Queue::new(&zk, path).deliveries(),
+            QueueKind::Priority => priority_queue(&zk, path).deliveries(),
+            QueueKind::Delay => DelayQueue::new(&zk, path).deliveries(),
+        };
+        let consume = move |delivery: Delivery| {
+            work().then(async |result| match result {
+                Ok(()) => delivery.ack().await,
+                Err(_) => delivery.nack().await,
+            })
+        };
+        spawn_local(deliveries.try_for_each_concurrent(JOBS_PER_HOST, consume));
         Ok(())
     }
 
     async fn put(&self) -> Result<()> {
         let (zk, path) = (&self.run.admin, &self.run.actors.peer.path);
-        let options = self.options();
         match self.kind {
-            QueueKind::Plain => Queue::with_options(zk, path, options).put("").await?,
-            QueueKind::Priority => {
-                PriorityQueue::with_options(zk, path, options)
-                    .put(1, "")
-                    .await?
-            }
+            QueueKind::Jobs => JobQueue::new(zk, path).put(&()).await?,
+            QueueKind::Plain => Queue::new(zk, path).put("").await?,
+            QueueKind::Priority => priority_queue(zk, path).put(1, "").await?,
             QueueKind::Delay => {
-                let queue = DelayQueue::with_options(zk, path, options);
+                let queue = DelayQueue::new(zk, path);
                 queue.put_after(Duration::ZERO, "").await?;
             }
         }
@@ -250,4 +240,16 @@ impl QueueFleet {
         let count = |host| attempts.iter().filter(|(other, _)| *other == host).count();
         (0..self.host_count).map(count).collect()
     }
+}
+
+fn job_options() -> JobQueueOptions {
+    JobQueueOptions::default()
+        .concurrency(JOBS_PER_HOST)
+        .max_attempts(8)
+        .max_backoff(60 * SECOND)
+}
+
+fn priority_queue(zk: &Handle, path: &str) -> PriorityQueue {
+    let options = QueueOptions::default().format(QueueFormat::KazooLocking);
+    PriorityQueue::with_options(zk, path, options)
 }

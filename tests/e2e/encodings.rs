@@ -1,13 +1,12 @@
 //! Recipes that have no counterpart in Curator or kazoo keep the znodes of
 //! `golden/recipes/own.txt`. Otherwise, clients of different versions cannot work together.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::json;
-use zk_client::Client;
-use zk_recipes::queue::QueueOptions;
+use zk_client::{CancellationToken, Client};
 use zk_recipes::tasks::{CommitOptions, Standby, Task, WorkOptions};
-use zk_recipes::{ConfigStore, Fleet, Queue, TaskPool, TwoPhaseCommit};
+use zk_recipes::{ConfigStore, Fleet, JobError, JobQueue, TaskPool, TwoPhaseCommit};
 use zk_testkit::TestServer;
 
 use crate::interop::recipes::{matches_pattern, with_timeout};
@@ -27,7 +26,7 @@ async fn our_own_recipes_write_the_golden_znodes() {
     }
     with_timeout("fleet", dump_fleet(&zk, &mut dump)).await;
     with_timeout("config", dump_config(&zk, &mut dump)).await;
-    with_timeout("dead items", dump_dead_letters(&zk, &mut dump)).await;
+    with_timeout("jobs", dump_jobs(&zk, &mut dump)).await;
 
     let golden = include_str!("../golden/recipes/own.txt");
     let found = dump.lines.join("\n");
@@ -89,16 +88,20 @@ async fn dump_config(zk: &Client, dump: &mut ZnodeDump) {
     dump.add("a promoted value", "/config").await;
 }
 
-async fn dump_dead_letters(zk: &Client, dump: &mut ZnodeDump) {
-    let options = QueueOptions::default().redelivery_pause(Duration::ZERO);
-    let queue = Queue::with_options(zk, "/queue", options.deliveries_max(1));
-    queue.put("bad").await.unwrap();
-    let bad = queue.deliveries().next().await.unwrap().unwrap();
-    bad.nack().await.unwrap();
-    queue.put("good").await.unwrap();
-    let _good = queue.deliveries().next().await.unwrap().unwrap();
-    dump.add("an item that was delivered too often", "/queue-dead")
-        .await;
+async fn dump_jobs(zk: &Client, dump: &mut ZnodeDump) {
+    let jobs = JobQueue::new(zk, "/jobs");
+    jobs.put(&17).await.unwrap();
+    let in_2100 = UNIX_EPOCH + Duration::from_secs(4_102_444_800);
+    jobs.put_at(in_2100, &18).await.unwrap();
+    dump.add("a ready job and a delayed one", "/jobs").await;
+
+    let shutdown = CancellationToken::new();
+    let fail = |_| {
+        shutdown.cancel();
+        std::future::ready(Err(JobError::permanent("bad")))
+    };
+    jobs.run(shutdown.cancelled(), fail).await.unwrap();
+    dump.add("a dead letter", "/jobs").await;
 }
 
 /// Collects lines in the format of the golden file.

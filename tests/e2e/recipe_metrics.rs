@@ -1,8 +1,10 @@
-//! Metrics of locks and their client, as an exporter receives them.
+//! Metrics of recipes and their client, as an exporter receives them.
 
 use std::collections::BTreeMap;
+use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use metrics::{
     Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit,
@@ -10,9 +12,11 @@ use metrics::{
 };
 use tokio::runtime::Builder;
 use zk_client::{CancellationToken, GapCause, WatchEvent};
-use zk_recipes::Queue;
-use zk_recipes::queue::QueueOptions;
+use zk_recipes::JobQueue;
+use zk_recipes::job_queue::JobQueueOptions;
 use zk_testkit::TestServer;
+
+use crate::interop::recipes::with_timeout;
 
 /// How often each metric was recorded, by name and labels, and the values of the gauges.
 #[derive(Debug, Clone, Default)]
@@ -23,11 +27,12 @@ struct MetricCounts(
 
 impl MetricCounts {
     fn add(&self, key: &Key) {
-        let labels = key
-            .labels()
-            .map(|label| format!(" {}={}", label.key(), label.value()));
-        let name = key.name().to_owned() + &labels.collect::<String>();
-        *self.0.lock().unwrap().entry(name).or_default() += 1;
+        *self
+            .0
+            .lock()
+            .unwrap()
+            .entry(name_with_labels(key))
+            .or_default() += 1;
     }
 
     fn gauge(&self, name: &str) -> Arc<AtomicU64> {
@@ -38,6 +43,13 @@ impl MetricCounts {
         let counts = self.0.lock().unwrap();
         counts.get(name).copied().unwrap_or_default()
     }
+}
+
+fn name_with_labels(key: &Key) -> String {
+    let labels = key
+        .labels()
+        .map(|label| format!(" {}={}", label.key(), label.value()));
+    key.name().to_owned() + &labels.collect::<String>()
 }
 
 impl Recorder for MetricCounts {
@@ -51,7 +63,7 @@ impl Recorder for MetricCounts {
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::from_arc(self.gauge(key.name()))
+        Gauge::from_arc(self.gauge(&name_with_labels(key)))
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
@@ -86,15 +98,17 @@ fn an_exporter_receives_the_results_and_times_of_jobs() {
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let work = async {
         let server = TestServer::start().await.unwrap();
-        let options = QueueOptions::default().deliveries_max(2);
-        let queue = Queue::with_options(&server.client().await.unwrap(), "/q", options);
-        queue.put_all(["good", "bad"]).await.unwrap();
+        let options = JobQueueOptions::default()
+            .max_attempts(2)
+            .backoff(Duration::from_millis(1));
+        let queue = JobQueue::with_options(&server.client().await.unwrap(), "/q", options);
+        queue.put_all(&[true, false]).await.unwrap();
         let shutdown = CancellationToken::new();
-        let worker = queue.work(1, shutdown.clone(), |job| {
-            if job.earlier_deliveries() == 1 {
+        let worker = queue.run(shutdown.cancelled(), |job| {
+            if job.attempt() == 2 {
                 shutdown.cancel();
             }
-            std::future::ready((job.item() == "good").then_some(()).ok_or("bad".into()))
+            std::future::ready(job.args().then_some(()).ok_or("bad".into()))
         });
         worker.await.unwrap();
     };
@@ -108,6 +122,53 @@ fn an_exporter_receives_the_results_and_times_of_jobs() {
     ] {
         assert_eq!(seen.count(name), count, "{name}: {seen:?}");
     }
+}
+
+/// The gauges have the names and labels that the alerts of the guide use.
+#[test]
+fn a_worker_exports_the_numbers_on_which_the_guide_alerts() {
+    let seen = MetricCounts::default();
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let read_gauge = |name: &str| f64::from_bits(seen.gauge(name).load(Ordering::Relaxed));
+    let age_gauge = "zk_recipes_queue_oldest_ready_seconds path=/jobs/webhooks";
+    let work = async {
+        let server = TestServer::start().await.unwrap();
+        let zk = server.client().await.unwrap();
+        let texts = JobQueue::new(&zk, "/jobs/webhooks");
+        texts.put_all(&["no number"; 20]).await.unwrap();
+        zk.ensure("/jobs/webhooks/dead/1-a").await.unwrap();
+        tokio::time::sleep(Duration::from_millis(2)).await;
+        let is_exported = async {
+            while read_gauge(age_gauge) == 0.0 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let numbers = JobQueue::<u32>::new(&zk, "/jobs/webhooks");
+        let worker = numbers.run(is_exported, |_| std::future::ready(Ok(())));
+        with_timeout("the gauges", worker).await.unwrap();
+    };
+    with_local_recorder(&seen, || runtime.block_on(work));
+    let dead_gauge = "zk_recipes_queue_jobs path=/jobs/webhooks state=dead";
+    assert_eq!(read_gauge(dead_gauge), 1.0);
+
+    let page = include_str!("../../docs/applications/jobs.md");
+    let (_, alerts) = page.split_once("```yaml\n").unwrap();
+    let (alerts, _) = alerts.split_once("```").unwrap();
+    for gauge in [age_gauge, dead_gauge] {
+        let (name, labels) = gauge.split_once(' ').unwrap();
+        let labels = labels.replace('=', "=\"").replace(' ', "\", ");
+        assert!(alerts.contains(&format!("{name}{{{labels}\"}}")), "{gauge}");
+    }
+    let rules = tempfile::NamedTempFile::new().unwrap();
+    let alerts = alerts.replace('\n', "\n  ");
+    std::fs::write(
+        &rules,
+        format!("groups:\n- name: jobs\n  rules:\n  {alerts}"),
+    )
+    .unwrap();
+    let mut promtool = Command::new("promtool");
+    let status = promtool.args(["check", "rules"]).arg(rules.path()).status();
+    assert!(status.unwrap().success());
 }
 
 /// Releases a lock in order, and loses it the second time, with the session.
@@ -137,7 +198,10 @@ async fn lose_a_lock() {
 fn gauges_show_the_leadership_and_a_stale_configuration() {
     let seen = MetricCounts::default();
     let gauges = || {
-        let names = ["zk_recipes_leader", "zk_recipes_config_stale"];
+        let names = [
+            "zk_recipes_leader path=/election",
+            "zk_recipes_config_stale path=/limit",
+        ];
         names.map(|name| f64::from_bits(seen.gauge(name).load(Ordering::Relaxed)))
     };
     let script = async {
@@ -178,7 +242,7 @@ fn a_gauge_shows_when_a_scheduled_job_has_last_succeeded() {
     };
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let success = with_local_recorder(&seen, || runtime.block_on(script));
-    let gauge = seen.gauge("zk_recipes_cron_last_success_seconds");
+    let gauge = seen.gauge("zk_recipes_cron_last_success_seconds path=/job");
     let expected = success.duration_since(std::time::UNIX_EPOCH).unwrap();
     assert_eq!(
         gauge.load(Ordering::Relaxed),

@@ -57,7 +57,10 @@ impl Effect {
     fn of_endless_example(page: &str, function: &str) -> Option<Self> {
         let (path, text) = match (page.strip_prefix("docs/applications/")?, function) {
             ("first-program.md", "main") => ("/reports/latest", "fencing token"),
-            ("queues.md", "resize_images") => ("/jobs-claims", ""),
+            ("jobs.md", "resize_images") => ("/jobs/resize/done", ""),
+            ("jobs.md", "deliver_webhooks") => ("/jobs/webhooks/done", ""),
+            ("jobs.md", "send_messages") => ("/jobs/sms/done", ""),
+            ("queues.md", "ship_orders") => ("/orders-claims", ""),
             ("scheduled-jobs.md", "report_every_night") => ("/jobs/report", "next_time"),
             ("tasks.md", "import") => ("/import/locks/orders", ""),
             ("tasks.md", "replicate") => ("/copy/progress/orders", "41"),

@@ -27,7 +27,7 @@ use crate::error::{Error, LossReason, Result};
 use crate::fencing_token::FencingToken;
 use crate::guard::term::{EndTermOnDrop, LossPolicy, NodeTerm, Term};
 use crate::job::metrics::{record_attempt, record_last_success, record_wait};
-use crate::job::{AttemptEnd, JobError, Shutdown, finish_handler, run_attempt, start_handler};
+use crate::job::{AttemptEnd, JobError, Shutdown, call_application, finish_handler, run_attempt};
 use crate::layout::{CRON_ELECTION, child_path};
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
@@ -185,7 +185,7 @@ impl ElectedInstance<'_> {
             due,
             node: node.clone(),
         };
-        let work = async { finish_handler(start_handler(|| handler(run))).await };
+        let work = async { finish_handler(call_application(|| handler(run))).await };
         let end = run_attempt(&term, shutdown, work).await;
         drop(end_of_term);
 

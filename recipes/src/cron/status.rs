@@ -70,7 +70,7 @@ pub struct LastRun {
     /// When the next attempt is due, if the result is [`RunResult::Retrying`].
     #[serde(default, with = "humantime_serde")]
     pub retry_at: Option<SystemTime>,
-    /// The attempts that a shutdown has stopped. They do not count as failures.
+    /// The attempts that a shutdown has stopped, or that have snoozed. They do not count as failures.
     #[serde(default)]
     interruptions: u32,
 }
@@ -148,6 +148,9 @@ impl CronStatus {
         if let Some(run) = self.running_attempt() {
             run.duration = duration;
             run.error = Some(error.to_string().chars().take(ERROR_CHARS_MAX).collect());
+            if let RetryAdvice::Snooze(_) = error.advice {
+                run.interruptions = run.interruptions.saturating_add(1);
+            }
             let pause = run.pause_after_failure(error.advice, options);
             run.set_retry(pause.map(|pause| now + pause.min(DURATION_MAX)));
         }
@@ -253,6 +256,7 @@ impl LastRun {
     fn pause_after_failure(&self, advice: RetryAdvice, options: &CronOptions) -> Option<Duration> {
         let failures = self.attempt.saturating_sub(self.interruptions);
         match advice {
+            RetryAdvice::Snooze(delay) => Some(delay),
             _ if failures >= options.attempts_max => None,
             RetryAdvice::Never => None,
             RetryAdvice::After(delay) => Some(delay),

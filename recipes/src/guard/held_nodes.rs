@@ -152,13 +152,6 @@ impl HeldNodes {
         self.nodes.swap_remove(0).node
     }
 
-    /// Ends the term of [`with_fence_marker`](Self::with_fence_marker), and deletes the marker.
-    /// Returns the other znode, which still keeps other clients out.
-    pub(crate) fn into_node_without_marker(mut self) -> OwnedNode {
-        let last = self.nodes.pop();
-        last.expect("the list of znodes is never empty").node
-    }
-
     pub(crate) fn session(&self) -> &SessionRef {
         self.first_node().session()
     }

@@ -34,6 +34,7 @@ use crate::fencing_token::FencingToken;
 use crate::guard::lock_metrics;
 use crate::layout::REVOKE_REQUEST;
 use crate::resource::Resource;
+use crate::support::arguments::DURATION_MAX;
 use crate::support::attempts::RetryExt;
 use crate::support::clock::{now, wall_clock_now};
 
@@ -397,14 +398,32 @@ impl Term {
 
     /// Ends the term at this time, although its session lives.
     pub(crate) fn set_time_limit(&self, limit: Instant) {
-        *self.time_limit() = Some(limit);
+        *self.first_part.time_limit() = Some(limit);
         // The first timer may sleep beyond the limit.
         self.first_part.start_timer();
     }
 
-    /// The limit from [`set_time_limit`](Self::set_time_limit). The caller may only extend it.
-    pub(crate) fn time_limit(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.first_part.time_limit()
+    /// Moves the limit from [`set_time_limit`](Self::set_time_limit) to `time` from now, unless it
+    /// is later already, or the term has ended.
+    pub(crate) fn extend_time_limit(&self, time: Duration) {
+        if self.is_held()
+            && let Some(limit) = &mut *self.first_part.time_limit()
+        {
+            let extended = now() + time.min(DURATION_MAX);
+            *limit = extended.max(*limit);
+        }
+    }
+
+    /// Waits until the time limit has passed. The holder may extend it meanwhile.
+    pub(crate) async fn wait_for_time_limit(&self) {
+        loop {
+            let limit = *self.first_part.time_limit();
+            match limit {
+                Some(limit) if limit <= now() => return,
+                Some(limit) => tokio::time::sleep_until(limit).await,
+                None => pending().await,
+            }
+        }
     }
 
     /// Ends the term although its guard still exists.

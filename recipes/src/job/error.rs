@@ -7,8 +7,7 @@ use crate::error::BoxError;
 
 /// Why an attempt of a job has failed, and whether the job is tried again.
 ///
-/// `?` converts any error or text into a `JobError`. The job is then tried again after the usual
-/// pause.
+/// `?` converts any error or text into a `JobError`. The job is then retried after its backoff.
 ///
 /// ```
 /// # use {std::time::Duration, zk_recipes::JobError};
@@ -35,15 +34,28 @@ pub(crate) enum RetryAdvice {
     AfterUsualPause,
     After(Duration),
     Never,
+    /// After this delay, and the attempt does not count.
+    Snooze(Duration),
 }
 
 impl JobError {
-    /// A failure after which the job waits for `delay` instead of the usual pause. It still counts
+    /// A failure after which the job waits for `delay` instead of its backoff. It still counts
     /// as an attempt.
     pub fn retry_after(delay: Duration, cause: impl Into<BoxError>) -> Self {
         Self {
             cause: cause.into(),
             advice: RetryAdvice::After(delay),
+        }
+    }
+
+    /// Runs the job again after `delay`, and uses no attempt. Return it if the job cannot begin
+    /// yet, for example while a [`Semaphore`](crate::Semaphore) has no free permit. A job can
+    /// snooze any number of times.
+    #[must_use]
+    pub fn snooze(delay: Duration) -> Self {
+        Self {
+            cause: "the handler has snoozed the job".into(),
+            advice: RetryAdvice::Snooze(delay),
         }
     }
 

@@ -30,3 +30,19 @@ pub(crate) fn record_last_success(path: &str, time: SystemTime) {
             .unwrap_or_default(),
     );
 }
+
+/// Sets the gauges of a job queue.
+#[cfg(feature = "metrics")]
+pub(crate) fn record_stats(path: &str, stats: &crate::job_queue::JobStats) {
+    for (state, count) in [
+        ("ready", stats.ready),
+        ("running", stats.running),
+        ("delayed", stats.delayed),
+        ("dead", stats.dead),
+    ] {
+        let labels = [("path", path.to_owned()), ("state", state.to_owned())];
+        metrics::gauge!("zk_recipes_queue_jobs", &labels).set(count as f64);
+    }
+    metrics::gauge!("zk_recipes_queue_oldest_ready_seconds", "path" => path.to_owned())
+        .set(stats.oldest_ready_age.unwrap_or_default());
+}

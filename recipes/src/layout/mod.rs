@@ -5,6 +5,7 @@
 mod contender;
 mod instance;
 mod item;
+mod job;
 pub(crate) mod json;
 mod name;
 
@@ -13,6 +14,8 @@ pub use contender::{Access, Contender, ContenderQueue, Family, Layout, LockKind,
 pub(crate) use instance::is_same_registration;
 pub use instance::{ServiceInstance, ServiceType, UriPart, UriSpec};
 pub use item::{ItemKey, QueueFormat, Rank};
+pub use job::JobDirectory;
+pub(crate) use job::{READY_JOB_PREFIX, parse_job_time, timed_job_name};
 pub use name::escape_name;
 
 /// Precedes the label of a client that waits for several permits of a semaphore.

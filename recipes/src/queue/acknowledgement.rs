@@ -22,21 +22,21 @@ pub(super) async fn acknowledge(claims: Vec<Arc<Claim>>) -> Result<()> {
             _ => claim.take_nodes(),
         };
         let nodes = nodes.ok_or_else(|| claim.term.rejected_write_loss())?;
-        claim.queue.failed_items().on_job_done();
         held_claims.push((claim, nodes));
     }
 
     // The end of the terms can cancel the caller, so a task sends the transaction.
-    let removal = async move { remove_claimed_items(&held_claims, RestWrite::Recreate).await };
+    let removal = async move { remove_claimed_items(&held_claims, RestWrite::Overwrite).await };
     tokio::spawn(removal).await.map_err(on_task_failure)?
 }
 
 /// How an acknowledgement keeps the other items of a znode from Curator's `putMulti`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RestWrite {
-    /// The count of the deliveries begins again. This needs the right to add items.
-    Recreate,
+    /// This needs the right to write the item.
     Overwrite,
+    /// This needs the right to add items.
+    Recreate,
 }
 
 /// Deletes the items, their claims and their markers in one transaction.
@@ -68,25 +68,21 @@ async fn remove_claimed_items(
             }
         };
         owners.resize(txn.len(), claim);
-        items.push(ExpectedNode::new(
-            nodes.session(),
-            path,
-            claim.item_stat.czxid,
-        ));
+        items.push(ExpectedNode::new(nodes.session(), path, claim.item_czxid));
     }
 
     let error = match commit_if_present(&zk, txn, &items).await {
-        Ok(true) => return Ok(()),
-        Ok(false) => return Err(first.term.rejected_write_loss().into()),
+        Ok(Some(_)) => return Ok(()),
+        Ok(None) => return Err(first.term.rejected_write_loss().into()),
         Err(Error::Client(error)) => error,
         Err(error) => return Err(error),
     };
 
     let owner = error.txn_index().and_then(|index| owners.get(index));
     let owner = owner.unwrap_or(&first);
-    let may_overwrite = owner.rest.is_some() && rest_write == RestWrite::Recreate;
-    if may_overwrite && error.kind() == ErrorKind::NoAuth {
-        return Box::pin(remove_claimed_items(claims, RestWrite::Overwrite)).await;
+    let may_recreate = owner.rest.is_some() && rest_write == RestWrite::Overwrite;
+    if may_recreate && error.kind() == ErrorKind::NoAuth {
+        return Box::pin(remove_claimed_items(claims, RestWrite::Recreate)).await;
     }
     let reason = match session.end() {
         Some(end) if error.outcome() == Outcome::NotApplied => LossReason::SessionEnded(end),

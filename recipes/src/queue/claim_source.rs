@@ -1,32 +1,43 @@
-//! Claims the items that a consumer has chosen, and counts their delivery.
+//! Claims the items that a consumer has chosen, and reads them.
 //!
 //! The claim is an ephemeral znode with the name of the item. So one consumer has the item at a
-//! time, and the item returns when the consumer's session ends. Later consumers use the same name,
-//! so only a marker proves to the servers that the claim is still that of this consumer.
+//! time, and the item returns when the consumer's session ends.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::join_all;
-use zk_client::{ErrorKind, OwnedNode, Parents, SessionRef};
+use zk_client::{ErrorKind, Node, OwnedNode, Parents, SessionRef};
 
-use super::claim::ClaimedItem;
 use super::consumer::{FetchedItems, ItemChoice, ItemSource, on_task_failure};
-use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
 use super::state::QueueState;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::guard::held_nodes::HeldNodes;
+use crate::guard::term::LossPolicy;
 use crate::layout::child_path;
 use crate::resource::Resource;
 use crate::support::attempts::RetryExt;
 
-pub(super) struct ClaimSource<T> {
-    pub(super) queue: Arc<QueueState>,
-    pub(super) decode: ItemDecoder<T>,
+/// An item that this consumer has claimed and read.
+#[derive(Debug)]
+pub(crate) struct ClaimedNode {
+    pub(crate) name: String,
+    pub(crate) node: Node,
+    pub(crate) claim: HeldNodes,
 }
 
-impl<T: Send + 'static> ItemSource for ClaimSource<T> {
-    type Item = ClaimedItem<T>;
+/// Converts a claimed znode. It returns `None` to release the claim.
+pub(crate) type ClaimConverter<I> = Arc<dyn Fn(ClaimedNode) -> Option<I> + Send + Sync>;
+
+pub(crate) struct ClaimSource<I> {
+    pub(crate) queue: Arc<QueueState>,
+    /// Whether later consumers work on the item under the same name. Only a marker then proves to
+    /// the servers that the claim is still that of this consumer.
+    pub(crate) needs_marker: bool,
+    pub(crate) convert: ClaimConverter<I>,
+}
+
+impl<I: Send + 'static> ItemSource for ClaimSource<I> {
+    type Item = I;
 
     fn may_take(&self) -> bool {
         true
@@ -41,7 +52,8 @@ impl<T: Send + 'static> ItemSource for ClaimSource<T> {
         let attempt = ClaimAttempt {
             queue: Arc::clone(&self.queue),
             session: zk.until_answered().live_session().await?,
-            decode: Arc::clone(&self.decode),
+            needs_marker: self.needs_marker,
+            convert: Arc::clone(&self.convert),
         };
         // A task makes the claims, so that their time limits begin even if nobody polls the stream.
         // It outlives the stream, so that it can release what the server has chosen.
@@ -51,21 +63,22 @@ impl<T: Send + 'static> ItemSource for ClaimSource<T> {
 }
 
 /// One attempt to claim a batch.
-struct ClaimAttempt<T> {
+struct ClaimAttempt<I> {
     queue: Arc<QueueState>,
     session: SessionRef,
-    decode: ItemDecoder<T>,
+    needs_marker: bool,
+    convert: ClaimConverter<I>,
 }
 
 /// The znode for which a request has failed.
 enum ClaimError {
     Claim(zk_client::Error),
-    Item(Error),
+    Item(zk_client::Error),
 }
 
-impl<T> ClaimAttempt<T> {
+impl<I> ClaimAttempt<I> {
     /// Claims the items that the server chooses, or those that the consumer has chosen.
-    async fn claim_items(self, choice: ItemChoice) -> Result<FetchedItems<ClaimedItem<T>>> {
+    async fn claim_items(self, choice: ItemChoice) -> Result<FetchedItems<I>> {
         let (names, taken) = match choice {
             ItemChoice::Take { prefix, count } => {
                 let taken = self.take_claims(prefix, count).await?;
@@ -75,11 +88,10 @@ impl<T> ClaimAttempt<T> {
             ItemChoice::Names(names) => (names, Vec::new()),
         };
 
-        let is_alone = names.len() == 1;
         let mut taken = taken.into_iter();
         let mut claims = Vec::new();
         for name in &names {
-            claims.push(self.claim_item(name, taken.next(), is_alone));
+            claims.push(self.claim_item(name, taken.next()));
         }
         let results = join_all(claims).await;
 
@@ -87,19 +99,14 @@ impl<T> ClaimAttempt<T> {
         let mut refusal = None;
         for (name, result) in names.into_iter().zip(results) {
             match result {
-                Ok(None) => {}
                 // The time limits of the whole batch begin here.
-                Ok(Some((nodes, item_node))) => {
-                    let item = ClaimedItem::new(&self.queue, nodes, item_node);
-                    fetched.items.push(item);
-                }
+                Ok(claimed) => fetched.items.extend((self.convert)(claimed)),
                 Err(ClaimError::Claim(error)) if affects_all_claims(&error) => {
                     refusal = Some(error)
                 }
-                Err(ClaimError::Claim(error) | ClaimError::Item(Error::Client(error))) => {
+                Err(ClaimError::Claim(error) | ClaimError::Item(error)) => {
                     fetched.errors.push((name, error));
                 }
-                Err(ClaimError::Item(error)) => return Err(error),
             }
         }
         // A quota may have room for a part of the batch. Its acknowledgement makes more room.
@@ -124,14 +131,12 @@ impl<T> ClaimAttempt<T> {
         }
     }
 
-    /// Creates the claim, unless the server has `taken` it. Returns `None` if the item is not for
-    /// this attempt, and releases the claim then.
+    /// Creates the claim, unless the server has `taken` it, and reads the item.
     async fn claim_item(
         &self,
         name: &str,
         taken: Option<OwnedNode>,
-        is_alone: bool,
-    ) -> Result<Option<(HeldNodes, ItemNode<T>)>, ClaimError> {
+    ) -> Result<ClaimedNode, ClaimError> {
         let Self { queue, session, .. } = self;
         let claim = async {
             if let Some(claim) = taken {
@@ -144,45 +149,21 @@ impl<T> ClaimAttempt<T> {
                 .owned()
                 .await
         };
-        let nodes = HeldNodes::with_fence_marker(Resource::Item, session, claim).await;
-        let nodes = nodes.map_err(ClaimError::Claim)?;
-
-        let read = self.read_and_count_delivery(name, is_alone).await;
-        let item_node = read.map_err(ClaimError::Item)?;
-        Ok(item_node.map(|item_node| (nodes, item_node)))
-    }
-
-    /// Reads a claimed item. Counts the delivery only if the number of deliveries has a limit.
-    async fn read_and_count_delivery(
-        &self,
-        name: &str,
-        is_alone: bool,
-    ) -> Result<Option<ItemNode<T>>> {
-        let Self { queue, session, .. } = self;
-        let Some(item_node) = queue.read_item_node(session, name, &self.decode).await? else {
-            return Ok(None);
+        let claim = if self.needs_marker {
+            HeldNodes::with_fence_marker(Resource::Item, session, claim).await
+        } else {
+            let lease = session.lease();
+            let hold = |node| HeldNodes::new(Resource::Item, node, lease, LossPolicy::default());
+            claim.await.map(hold)
         };
-        if queue.options.deliveries_max.is_none() {
-            return Ok(Some(item_node));
-        }
+        let claim = claim.map_err(ClaimError::Claim)?;
 
-        let stat = item_node.node.stat;
-        if stat.version != 0 && !is_alone && !queue.options.redelivery_pause.is_zero() {
-            // The item has failed on another host. It must not use up the attempts of a batch.
-            queue.skip_item(name, Duration::ZERO);
-            return Ok(None);
-        }
-
-        // Writing the same data again increases the version of the znode, which counts the
-        // delivery. Other libraries are not affected.
-        let path = queue.item_path(name);
-        let rewrite = session
-            .set(&path, &item_node.node.data)
-            .version(stat.version);
-        let txn = item_txn(session).op(rewrite);
-        let expected = ExpectedNode::new(session, path, stat.czxid);
-        let is_counted = commit_if_present(session, txn, &[expected]).await?;
-        Ok(is_counted.then_some(item_node))
+        let node = session.get(queue.item_path(name)).await;
+        Ok(ClaimedNode {
+            name: name.to_owned(),
+            node: node.map_err(ClaimError::Item)?,
+            claim,
+        })
     }
 }
 

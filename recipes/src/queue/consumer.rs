@@ -28,7 +28,7 @@ use crate::support::attempts::TaskBackoff;
 const BATCH_ITEMS_MAX: usize = 1000;
 
 /// One of the two ways to get items: a consumer claims them, or it removes them.
-pub(super) trait ItemSource: Send + Sync {
+pub(crate) trait ItemSource: Send + Sync {
     type Item: Send;
 
     /// Whether the server may choose the items.
@@ -45,7 +45,7 @@ pub(super) trait ItemSource: Send + Sync {
 }
 
 /// The items for the next attempt of a consumer.
-pub(super) enum ItemChoice {
+pub(crate) enum ItemChoice {
     /// The server chooses at most `count` items among the names with this prefix.
     Take { prefix: String, count: usize },
     /// The consumer's own choice.
@@ -53,7 +53,7 @@ pub(super) enum ItemChoice {
 }
 
 /// The result of one attempt.
-pub(super) struct FetchedItems<I> {
+pub(crate) struct FetchedItems<I> {
     pub(super) items: Vec<I>,
     /// The names of the items that the consumer did not get, with the reasons.
     pub(super) errors: Vec<(String, zk_client::Error)>,
@@ -78,18 +78,13 @@ pub(super) fn consume<S: ItemSource>(
     source: S,
     count: usize,
 ) -> impl Stream<Item = Result<Vec<S::Item>>> + use<S> {
-    let consumer = Consumer {
-        queue: Arc::clone(queue),
-        source,
-        backoff: TaskBackoff::new(&queue.zk, &queue.path),
-        watched_items: None,
-    };
+    let consumer = Consumer::new(queue, source);
     stream::unfold(
         (consumer, None),
         move |(mut consumer, last_error)| async move {
-            if let Some(error) = last_error.filter(needs_pause) {
+            if let Some(error) = last_error {
                 // The application has received the error that ends the stream.
-                consumer.backoff.pause(error).await.ok()?;
+                consumer.pause_after(error).await.ok()?;
             }
             let batch = consumer.next_batch(count).await;
             let error = batch.as_ref().err().cloned();
@@ -99,8 +94,8 @@ pub(super) fn consume<S: ItemSource>(
     .fuse()
 }
 
-/// Finds the items for one stream.
-struct Consumer<S> {
+/// Finds the items for one stream, or for one worker of a job queue.
+pub(crate) struct Consumer<S> {
     queue: Arc<QueueState>,
     source: S,
     backoff: TaskBackoff,
@@ -109,8 +104,25 @@ struct Consumer<S> {
 }
 
 impl<S: ItemSource> Consumer<S> {
+    pub(crate) fn new(queue: &Arc<QueueState>, source: S) -> Self {
+        Self {
+            queue: Arc::clone(queue),
+            source,
+            backoff: TaskBackoff::new(&queue.zk, &queue.path),
+            watched_items: None,
+        }
+    }
+
+    /// Waits after an error of [`next_batch`](Self::next_batch). Fails if no attempt can succeed.
+    pub(crate) async fn pause_after(&mut self, error: Error) -> Result<()> {
+        if needs_pause(&error) {
+            self.backoff.pause(error).await?;
+        }
+        Ok(())
+    }
+
     /// Repeats attempts until one returns items, or an error that the application must see.
-    async fn next_batch(&mut self, count: usize) -> Result<Vec<S::Item>> {
+    pub(crate) async fn next_batch(&mut self, count: usize) -> Result<Vec<S::Item>> {
         self.queue.options.check(&self.queue.path)?;
         if count == 0 {
             return Err(invalid_argument("count", count, "more than zero"));
@@ -138,8 +150,7 @@ impl<S: ItemSource> Consumer<S> {
     async fn try_next_batch(&mut self, count: usize) -> Result<Vec<S::Item>> {
         self.source.prepare().await?;
         let may_take = match &mut self.watched_items {
-            // Only a watching consumer can back off.
-            None => !self.queue.failed_items().has_last_job_failed(),
+            None => true,
             Some(items) => {
                 items.wait_for_item().await?;
                 // The server knows only the order of arrival.
@@ -150,9 +161,7 @@ impl<S: ItemSource> Consumer<S> {
             let batch = self.fetch(ItemChoice::Take { prefix, count }).await?;
             if !batch.is_empty() {
                 // With a backlog, each consumer would receive the events of all others for nothing.
-                if !self.queue.failed_items().has_last_job_failed() {
-                    self.watched_items.take_if(|items| items.has_backlog());
-                }
+                self.watched_items.take_if(|items| items.has_backlog());
                 return Ok(batch);
             }
         }
@@ -225,7 +234,7 @@ fn needs_pause(error: &Error) -> bool {
 }
 
 /// Continues the panic of a task, or returns the error for a task that its runtime has dropped.
-pub(super) fn on_task_failure(error: JoinError) -> Error {
+pub(crate) fn on_task_failure(error: JoinError) -> Error {
     match error.try_into_panic() {
         Ok(panic) => std::panic::resume_unwind(panic),
         Err(_) => Error::Stopped,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  claim the item ─► read it ─► work ─┬─► ack: delete the item and its claim together
-//!                                     ├─► nack, fail, drop: keep the item, after a pause
+//!                                     ├─► nack, drop: keep the item, and skip it for a pause
 //!                                     └─► release: keep the item
 //! ```
 
@@ -15,13 +15,14 @@ use futures::future::ready;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::acknowledgement::acknowledge;
-use super::claim::{ClaimOwner, ClaimedItem, NO_ACK_CAUSE};
-use super::claim_source::ClaimSource;
+use super::claim::{ClaimOwner, ClaimedItem};
+use super::claim_source::{ClaimSource, ClaimedNode};
 use super::consumer::consume;
+use super::item_node::ItemDecoder;
+use super::state::QueueState;
 use crate::error::Result;
 use crate::guard::Guard;
 use crate::guard::term::Term;
-use crate::job::JobError;
 use crate::support::stream::named_stream;
 
 named_stream! {
@@ -42,16 +43,30 @@ named_stream! {
     DeliveryBatches<T = Bytes> => Result<Vec<Delivery<T>>>
 }
 
-pub(super) fn stream_deliveries<T: Send + 'static>(source: ClaimSource<T>) -> Deliveries<T> {
-    let batches = stream_batches(source, 1).map_ok(|batch| stream::iter(batch).map(Ok));
+pub(super) fn stream_deliveries<T: Send + 'static>(
+    queue: &Arc<QueueState>,
+    decode: ItemDecoder<T>,
+) -> Deliveries<T> {
+    let batches = stream_batches(queue, decode, 1).map_ok(|batch| stream::iter(batch).map(Ok));
     Deliveries::new(batches.try_flatten())
 }
 
 pub(super) fn stream_batches<T: Send + 'static>(
-    source: ClaimSource<T>,
+    queue: &Arc<QueueState>,
+    decode: ItemDecoder<T>,
     count: usize,
 ) -> DeliveryBatches<T> {
-    let batches = consume(&Arc::clone(&source.queue), source, count);
+    let state = Arc::clone(queue);
+    let convert = move |ClaimedNode { name, node, claim }| {
+        let item_node = state.decode_item_node(name, node, &decode)?;
+        Some(ClaimedItem::new(&state, claim, item_node))
+    };
+    let source = ClaimSource {
+        queue: Arc::clone(queue),
+        needs_marker: true,
+        convert: Arc::new(convert),
+    };
+    let batches = consume(queue, source, count);
     let batches = batches.map_ok(|items| Vec::from_iter(items.into_iter().filter_map(collect)));
     DeliveryBatches::new(batches.try_filter(|batch| ready(!batch.is_empty())))
 }
@@ -90,18 +105,11 @@ impl<T> Delivery<T> {
         &self.item
     }
 
-    /// How many times the item was delivered before. The queue counts this only with
-    /// [`deliveries_max`](crate::queue::QueueOptions::deliveries_max).
-    #[must_use]
-    pub fn earlier_deliveries(&self) -> u32 {
-        self.claim.earlier_deliveries()
-    }
-
     /// Allows this consumer to work on the item for another `time`, starting now. Without
     /// [`work_max`](crate::queue::QueueOptions::work_max) there is no limit, and this has no
     /// effect.
     pub fn extend(&self, time: Duration) {
-        self.claim.extend(time);
+        self.claim.term.extend_time_limit(time);
     }
 
     /// Acknowledges that the work is done, and removes the item from the queue.
@@ -132,54 +140,37 @@ impl<T> Delivery<T> {
     pub async fn ack_all(mut deliveries: Vec<Self>) -> Result<()> {
         let mut claims = Vec::new();
         for Self { claim, .. } in &mut deliveries {
-            // The work is done, so an error must not make the item a dead letter.
+            // The work is done, so an error is no failure of the item.
             claim.is_failure_if_dropped = false;
             claims.push(Arc::clone(claim));
         }
         acknowledge(claims).await
     }
 
-    /// Reports that the attempt has failed. No consumer gets the item before its
-    /// [pause](crate::queue::QueueOptions::redelivery_pause) is over. After its last delivery, the
-    /// item becomes a dead letter at once.
-    ///
-    /// This consumer keeps the claim during the pause. So the pause ends early if its session ends,
-    /// or if the application drops the queue with all its clones and streams.
-    ///
-    /// # Errors
-    /// [`Error::Client`](crate::Error::Client) if a server refuses the deletion of the claim, or
-    /// the dead letter. The item then stays in the queue.
-    ///
-    /// # Cancel safety
-    /// If you drop the future, the attempt still counts as failed.
-    pub async fn nack(self) -> Result<()> {
-        self.fail(NO_ACK_CAUSE.into()).await
-    }
-
-    /// Like [`nack`](Self::nack), but the error can name the pause or make the item a dead letter.
-    /// The warning about a dead letter contains the error.
-    ///
-    /// # Errors
-    /// As [`nack`](Self::nack).
-    ///
-    /// # Cancel safety
-    /// As [`nack`](Self::nack), after the first poll.
-    pub async fn fail(self, error: JobError) -> Result<()> {
-        self.claim.fail(error.advice, &error).await
-    }
-
-    /// Gives the item back without a failure, as a consumer that stops does. Other consumers can
-    /// get it at once. The delivery does not count for
-    /// [`deliveries_max`](crate::queue::QueueOptions::deliveries_max) if this client may add items
-    /// and can read the whole ACL of the item.
+    /// Reports that the attempt has failed. Other consumers can get the item at once. This queue
+    /// value and its clones skip the item for a
+    /// [pause](crate::queue::QueueOptions::redelivery_pause). An item that always fails stays in
+    /// the queue.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses the deletion of the claim.
     ///
     /// # Cancel safety
-    /// If you drop the future after its first poll, the client still gives the item back.
+    /// If you drop the future, the client still gives the item back.
+    pub async fn nack(self) -> Result<()> {
+        self.claim.record_failure();
+        self.claim.release().await
+    }
+
+    /// Gives the item back without a pause, as a consumer that stops does.
+    ///
+    /// # Errors
+    /// As [`nack`](Self::nack).
+    ///
+    /// # Cancel safety
+    /// As [`nack`](Self::nack).
     pub async fn release(self) -> Result<()> {
-        self.claim.give_back().await
+        self.claim.release().await
     }
 }
 

@@ -1,19 +1,13 @@
 //! Remembers the items that have failed in the consumers of one queue value.
 //!
-//! - **The item waits.** The consumer keeps the claim for the item's pause, so the pause holds for
-//!   the whole fleet and needs no further write. Afterwards the item comes in a batch of its own,
-//!   and takes turns with fresh items.
-//! - **The consumer backs off.** A host that fails each job at once is always free, so it would use
-//!   up the attempts of all jobs. It therefore waits before its next claim, but only while other
-//!   consumers are working.
+//! The consumers skip such an item for a growing pause, so they neither spin on it nor let it block
+//! the others. Afterwards the item comes in a batch of its own, and takes turns with fresh items.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
-use zk_client::OwnedNode;
+use tokio::time::Instant;
 
 use super::state::QueueState;
 use super::watched_children::ItemKeyAndName;
@@ -25,24 +19,13 @@ use crate::support::clock::now;
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// The backoff of a consumer doubles with each consecutive failure, within these limits.
-const BACKOFF_MIN: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_secs(2);
-
-/// Consumers that keep this many claims for pauses claim no further item.
-const PAUSED_CLAIMS_MAX: usize = 1000;
-
 /// The items that the local consumers have failed on, or could not read.
 #[derive(Debug, Default)]
 pub(super) struct FailedItems {
     pauses: BTreeMap<ItemKeyAndName, ItemPause>,
-    /// Each task keeps a claim until its pause ends.
-    paused_claims: JoinSet<()>,
     /// Whether a fresh item goes next. Otherwise, slow failures could take all of a consumer's
     /// time.
     is_fresh_next: bool,
-    /// The number of failed jobs since the last successful one, and the end of their backoff.
-    backoff: Option<(u32, Instant)>,
 }
 
 #[derive(Debug)]
@@ -84,29 +67,6 @@ impl FailedItems {
             .min_by_key(|(_, pause)| pause.end)?;
         Some(name.clone())
     }
-
-    pub(super) fn holds_too_many_claims(&mut self) -> bool {
-        while self.paused_claims.try_join_next().is_some() {}
-        self.paused_claims.len() >= PAUSED_CLAIMS_MAX
-    }
-
-    pub(super) fn on_job_failed(&mut self) {
-        let failures = self.backoff.map_or(0, |(failures, _)| failures);
-        let end = now() + doubled_pause(BACKOFF_MIN, failures, BACKOFF_MAX);
-        self.backoff = Some((failures.saturating_add(1), end));
-    }
-
-    pub(super) fn on_job_done(&mut self) {
-        self.backoff = None;
-    }
-
-    pub(super) const fn has_last_job_failed(&self) -> bool {
-        self.backoff.is_some()
-    }
-
-    pub(super) fn remaining_backoff(&self) -> Duration {
-        self.backoff.map_or(Duration::ZERO, |(_, end)| end - now())
-    }
 }
 
 impl QueueState {
@@ -116,25 +76,16 @@ impl QueueState {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The pause after the next failure of an item. The fleet has counted `earlier_deliveries`
-    /// only if their number has a limit.
-    pub(super) fn next_pause(&self, name: &str, earlier_deliveries: u32) -> Duration {
-        let failed = self.failed_items();
-        let last = self
-            .item_key(name)
-            .and_then(|item| failed.pauses.get(&item));
-        let failures = last.map_or(0, |pause| pause.failures);
+    /// Makes the local consumers skip an item for a pause that doubles with each call.
+    pub(crate) fn pause_item(&self, name: &str) {
+        let item = self.item_key(name);
+        let failures = item.and_then(|item| Some(self.failed_items().pauses.get(&item)?.failures));
         let first = self.options.redelivery_pause.max(PAUSE_MIN);
-        doubled_pause(first, failures.max(earlier_deliveries), PAUSE_MAX)
-    }
-
-    /// Makes the local consumers skip an item that they could not take, for a growing pause.
-    pub(super) fn pause_item(&self, name: &str) {
-        self.skip_item(name, self.next_pause(name, 0));
+        self.skip_item(name, doubled_pause(first, failures.unwrap_or(0), PAUSE_MAX));
     }
 
     /// Makes the local consumers skip an item for this time.
-    pub(super) fn skip_item(&self, name: &str, time: Duration) {
+    pub(crate) fn skip_item(&self, name: &str, time: Duration) {
         let Some(item) = self.item_key(name) else {
             return;
         };
@@ -144,19 +95,6 @@ impl QueueState {
         let failures = failures.saturating_add(1);
         failed.pauses.insert(item, ItemPause { failures, end });
         failed.is_fresh_next = true;
-    }
-
-    /// Keeps all consumers from an item for this time, or until this value is dropped.
-    pub(super) fn pause_claim(&self, name: &str, claim: OwnedNode, time: Duration) {
-        self.skip_item(name, time);
-        let counted = Arc::clone(&self.local_claims);
-        let end = now() + time.min(DURATION_MAX);
-        let pause = async move {
-            sleep_until(end).await;
-            drop((claim, counted));
-        };
-        let runtime = self.zk.session_runtime();
-        self.failed_items().paused_claims.spawn_on(pause, runtime);
     }
 
     fn item_key(&self, name: &str) -> Option<ItemKeyAndName> {

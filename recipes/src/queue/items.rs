@@ -28,7 +28,8 @@ named_stream! {
     /// The items of a [`Queue`](crate::Queue). Each item is removed from the queue before the
     /// stream returns it. After an error, the stream pauses and continues, unless an argument is
     /// invalid or the client is closed. If you drop it, close the client or exit the process, a
-    /// task puts back the items that the stream has removed but not returned.
+    /// task puts back the items that the stream has removed but not returned. That needs the right
+    /// to add items. Without it, they are lost, as those of a consumer that crashes.
     Items<T = Bytes> => Result<T>
 }
 
@@ -66,9 +67,9 @@ pub(super) struct RemovalSource<T> {
 impl<T: Send + 'static> ItemSource for RemovalSource<T> {
     type Item = RevocableItems<RemovedNode<T>>;
 
-    /// The consumer must first read an item that it may have to leave, or that may be dead.
+    /// The consumer must first read an item that it may have to leave.
     fn may_take(&self) -> bool {
-        self.is_raw && self.queue.options.deliveries_max.is_none()
+        self.is_raw
     }
 
     async fn prepare(&self) -> Result<()> {
@@ -143,12 +144,9 @@ impl QueueState {
         decode: &ItemDecoder<T>,
     ) -> Result<Option<(ItemNode<T>, Vec<Acl>)>> {
         let path = self.item_path(name);
-        let (node, acl) = join(
-            self.read_item_node(zk, name, decode),
-            zk.read_acl_for_move(&path),
-        )
-        .await;
-        Ok(node?.zip(Some(acl?)))
+        let (node, acl) = join(zk.get(&path).into_future(), zk.read_acl_for_move(&path)).await;
+        let item_node = self.decode_item_node(name.to_owned(), node?, decode);
+        Ok(item_node.zip(Some(acl?)))
     }
 
     /// Lets the server remove the oldest items. The result is empty if it cannot.
@@ -167,11 +165,11 @@ impl QueueState {
 
         let mut removed = Vec::new();
         for (name, node) in taken.unwrap_or_default() {
-            let items = self.decode_items(&name, &node, &decode);
-            let items = items.expect("only a consumer of raw bytes lets the server choose");
+            let item_node = self.decode_item_node(name, node, &decode);
+            let item_node = item_node.expect("only a consumer of raw bytes lets the server choose");
             // The server removes only items that have the same readers as this handle's ACL.
             let acl = zk.acl().to_vec();
-            removed.push(RemovedNode::new(&self, ItemNode { name, node, items }, acl));
+            removed.push(RemovedNode::new(&self, item_node, acl));
         }
         Ok(removed)
     }
@@ -190,8 +188,8 @@ impl QueueState {
             items.push(ExpectedNode::new(zk, path, node.stat.czxid));
         }
 
-        let is_deleted = commit_if_present(zk, txn, &items).await?;
-        if !is_deleted {
+        let results = commit_if_present(zk, txn, &items).await?;
+        if results.is_none() {
             return Ok(Vec::new());
         }
         let removed = nodes
@@ -214,10 +212,6 @@ impl QueueState {
             match self.try_put_back(name, czxid, data, acl).await {
                 Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => {
                     backoff.pause(error).await?;
-                }
-                // A consumer may have the right to remove items, but not to add them.
-                Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {
-                    return self.add_dead_item(name, data, acl).await;
                 }
                 result => return result,
             }
@@ -300,7 +294,7 @@ impl<T> Drop for RemovedNode<T> {
             let result = queue.put_back(&name, czxid, &data, &acl).await;
             if let Err(error) = result {
                 let path = queue.item_path(&name);
-                warn!(path, %error, "cannot put back an item that was removed");
+                warn!(path, %error, "cannot put back an item that was removed, so it is lost");
             }
         });
     }

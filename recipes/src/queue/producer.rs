@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use zk_client::{Acl, Handle, Txn};
 
 use super::consumer::on_task_failure;
-use super::state::{QueueState, is_missing};
+use super::state::{QueueState, count_children, is_missing};
 use crate::error::Result;
 use crate::layout::{QueueFormat, Rank};
 use crate::lock::lock_queue::wait_for_children;
@@ -35,9 +35,7 @@ impl QueueState {
         acl: &[Acl],
         nodes: Vec<(Rank, Bytes)>,
     ) -> Result<()> {
-        let options = &self.options;
-        options.check(&self.path)?;
-
+        self.options.check(&self.path)?;
         let zk = self.zk.retrying();
         let count = nodes.len();
         let mut txn = zk.txn();
@@ -45,8 +43,16 @@ impl QueueState {
             let prefix = self.item_path(&self.name_prefix(rank)?);
             txn = txn.op(zk.create(prefix, data).acl(acl).sequential());
         }
+        self.commit_when_items_fit(txn, count).await
+    }
 
-        let Some(items_max) = options.items_max.filter(|_| count > 0) else {
+    /// Waits until the queue has room for `count` items, and then commits `txn` exactly once.
+    pub(crate) async fn commit_when_items_fit(
+        self: &Arc<Self>,
+        txn: Txn,
+        count: usize,
+    ) -> Result<()> {
+        let Some(items_max) = self.options.items_max.filter(|_| count > 0) else {
             return self.add_items(txn).await;
         };
         let Some(others_max) = (items_max as usize).checked_sub(count) else {
@@ -56,7 +62,7 @@ impl QueueState {
     }
 
     /// The part of an item's name before its sequence number.
-    pub(super) fn name_prefix(&self, rank: Rank) -> Result<String> {
+    fn name_prefix(&self, rank: Rank) -> Result<String> {
         let format = self.options.format;
         format.prefix(rank).ok_or_else(|| match rank {
             Rank::Priority(priority) => invalid_argument("priority", priority, PRIORITIES),
@@ -128,6 +134,9 @@ impl QueueState {
     async fn create_directories(&self) -> Result<()> {
         let options = &self.options;
         self.zk.retrying().ensure(self.items_path()).await?;
+        if let Some(delayed) = &self.delayed_path {
+            self.zk.retrying().ensure(delayed).await?;
+        }
         // kazoo's producers create this directory too, so its consumers need no right to do so.
         if options.format == QueueFormat::KazooLocking && options.claims.is_none() {
             let zk = self.claims_handle().retrying();
@@ -137,7 +146,10 @@ impl QueueState {
     }
 
     async fn has_at_most(&self, zk: &Handle, items: usize) -> Result<bool> {
-        let count = self.count_items(zk, LISTED_FOR_PUT_MAX).await?;
+        let mut count = self.count_items(zk, LISTED_FOR_PUT_MAX).await?;
+        if let Some(delayed) = &self.delayed_path {
+            count += count_children(zk, delayed).await?;
+        }
         Ok(count <= items)
     }
 }

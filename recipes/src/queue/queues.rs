@@ -9,21 +9,17 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use tokio_util::sync::CancellationToken;
 use zk_client::{AsHandle, Codec, Raw};
 
-use super::claim_source::ClaimSource;
 use super::item_node::ItemDecoder;
 use super::items::RemovalSource;
 use super::state::QueueState;
 use super::{
-    DeadLetter, Deliveries, DeliveryBatches, IntoItem, ItemBatches, Items, Job, QueueOptions,
-    delivery, items, worker,
+    Deliveries, DeliveryBatches, IntoItem, ItemBatches, Items, QueueOptions, delivery, items,
 };
 use crate::error::Result;
-use crate::job::{JobError, Shutdown};
 use crate::layout::Rank;
-use crate::support::arguments::{DURATION_MAX, invalid_argument};
+use crate::support::arguments::check_delay;
 use crate::support::clock::{to_unix_ms, wall_clock_now};
 use crate::support::stale_reads::is_stale_method;
 
@@ -67,7 +63,7 @@ macro_rules! queue {
         impl<T> $name<T> {
             /// Like [`new`](Self::new), with options. With a [codec](QueueOptions::codec), the
             /// items are values. A consumer leaves an item that it cannot decode to the others,
-            /// [for a time](QueueOptions::undecodable_age_max).
+            /// and tries it again after a [pause](QueueOptions::redelivery_pause).
             #[must_use]
             pub fn with_options<C: Codec<T> + Send + Sync + 'static>(
                 zk: &impl AsHandle,
@@ -97,29 +93,6 @@ macro_rules! queue {
                 Ok(self.len().await? == 0)
             }
 
-            /// Reads all dead letters, in the order of the queue.
-            ///
-            /// # Errors
-            /// As [`len`](Self::len).
-            pub async fn dead_letters(&self) -> Result<Vec<DeadLetter>> {
-                self.state.dead_letters().await
-            }
-
-            /// Puts a dead letter back as a new item, with its priority and with all its
-            /// deliveries. This happens exactly once, in one transaction, and ignores
-            /// [`items_max`](QueueOptions::items_max). Returns `false` if the dead letter is gone,
-            /// for example because another client has put it back.
-            ///
-            /// # Errors
-            /// [`Error::Client`](crate::Error::Client) if a server refuses a request. After an
-            /// unknown outcome, it is safe to repeat the call.
-            ///
-            /// # Cancel safety
-            /// If you drop the future, the item is in one of the two places.
-            pub async fn requeue(&self, letter: &DeadLetter) -> Result<bool> {
-                self.state.requeue(letter).await
-            }
-
             is_stale_method!(state.zk);
 
             fn encode(&self, rank: Rank, item: impl IntoItem<T>) -> Result<(Rank, Bytes)> {
@@ -129,42 +102,9 @@ macro_rules! queue {
         }
 
         impl<T: Send + 'static> $name<T> {
-            /// Runs `handler` for the items, with at most `jobs_max` at a time, until `shutdown` is
-            /// cancelled. The worker claims only items that it can begin.
-            ///
-            /// Each job is a task with the tracing span `job`. It is dropped at its current await
-            /// if its claim is lost. The worker acknowledges the item after `Ok`. After an error,
-            /// a panic or [`work_max`](QueueOptions::work_max), the attempt has
-            /// [failed](super::Delivery::fail). A job can run again after a crash, so it must be
-            /// safe to repeat.
-            ///
-            /// At the shutdown, running jobs have a [grace](QueueOptions::shutdown_grace) period.
-            /// The worker then drops them, and [releases](super::Delivery::release) their items.
-            /// Without a connection, it returns 3 s later.
-            ///
-            /// # Errors
-            /// An argument is invalid, or the client is closed. After any other error, the worker
-            /// logs a warning and continues.
-            ///
-            /// # Cancel safety
-            /// If you drop the future, the worker drops its jobs and releases their items.
-            pub async fn work<F>(
-                &self,
-                jobs_max: usize,
-                shutdown: CancellationToken,
-                handler: impl FnMut(Job<T>) -> F,
-            ) -> Result<()>
-            where
-                F: Future<Output = Result<(), JobError>> + Send + 'static,
-            {
-                let grace = self.state.options.shutdown_grace;
-                let shutdown = Shutdown { token: shutdown, grace };
-                worker::work(self.deliveries(), jobs_max, shutdown, handler).await
-            }
-
             /// Claims the items one after the other.
             pub fn deliveries(&self) -> Deliveries<T> {
-                delivery::stream_deliveries(self.claim_source())
+                delivery::stream_deliveries(&self.state, self.decoder())
             }
 
             /// Removes the items one after the other.
@@ -174,16 +114,12 @@ macro_rules! queue {
 
             /// Like [`deliveries`](Self::deliveries), but claims up to `count` items at once.
             pub fn delivery_batches(&self, count: usize) -> DeliveryBatches<T> {
-                delivery::stream_batches(self.claim_source(), count)
+                delivery::stream_batches(&self.state, self.decoder(), count)
             }
 
             /// Like [`items`](Self::items), but removes up to `count` znodes at once.
             pub fn item_batches(&self, count: usize) -> ItemBatches<T> {
                 items::stream_batches(self.removal_source(), count)
-            }
-
-            fn claim_source(&self) -> ClaimSource<T> {
-                ClaimSource { queue: Arc::clone(&self.state), decode: self.decoder() }
             }
 
             fn removal_source(&self) -> RemovalSource<T> {
@@ -206,26 +142,27 @@ queue! {
     ///
     /// A queue can be consumed in two ways. All consumers of a queue must use the same way:
     ///
-    /// - [`work`](Self::work) or [`deliveries`](Self::deliveries): a consumer claims an item, works
-    ///   on it, and then removes it. If the consumer stops, another consumer gets the item. So two
-    ///   consumers can work on the same item. This is compatible with Curator's `DistributedQueue`
-    ///   with a `lockPath`, and with kazoo's `LockingQueue`.
+    /// - [`deliveries`](Self::deliveries): a consumer claims an item, works on it, and then removes
+    ///   it. If the consumer stops, another consumer gets the item. So two consumers can work on
+    ///   the same item. This is compatible with Curator's `DistributedQueue` with a `lockPath`, and
+    ///   with kazoo's `LockingQueue`.
     /// - [`items`](Self::items): a consumer removes an item and then works on it. If the consumer
     ///   stops in between, the item is lost. This is compatible with Curator's `DistributedQueue`
     ///   without a `lockPath`, with its `SimpleDistributedQueue`, and with kazoo's `Queue`.
     ///
     /// Items are bytes, or values with a [codec](QueueOptions::codec). They all stay in memory.
+    /// For background jobs with retries and dead letters, use [`JobQueue`](crate::JobQueue).
     ///
     /// ```
     /// # use zk_recipes::*;
     /// # zk_testkit::run_example(async |zk, _| {
-    /// # async fn resize(_: &[u8]) -> std::io::Result<()> { Ok(()) }
+    /// # async fn resize(_: &[u8]) {}
     /// let queue = Queue::new(&zk, "/jobs");
     /// queue.put("resize 17").await?;
     ///
-    /// let shutdown = zk_client::CancellationToken::new(); // cancel it on SIGTERM
-    /// # shutdown.cancel();
-    /// queue.work(8, shutdown, async |job| Ok(resize(job.item()).await?)).await?;
+    /// let delivery = queue.deliveries().next().await.unwrap()?;
+    /// delivery.run(resize(delivery.item())).await?;
+    /// delivery.ack().await?;
     /// # Ok(()) });
     /// ```
     Queue
@@ -352,11 +289,4 @@ impl<T> DelayQueue<T> {
         let items = items.into_iter().map(encode).collect::<Result<_>>()?;
         self.state.put(items).await
     }
-}
-
-fn check_delay(delay: Duration) -> Result<()> {
-    if delay > DURATION_MAX {
-        return Err(invalid_argument("delay", delay, "at most 100 years"));
-    }
-    Ok(())
 }

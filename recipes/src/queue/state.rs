@@ -1,6 +1,6 @@
 //! The directories of a queue, and the state that its producers and consumers share.
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use tracing::debug;
@@ -20,8 +20,8 @@ use crate::support::attempts::{Attempt, RetryExt, in_session, repeat, with_timeo
 
 /// The state that a queue shares with its clones and its consumers.
 #[derive(Debug)]
-pub(super) struct QueueState {
-    pub(super) zk: Handle,
+pub(crate) struct QueueState {
+    pub(crate) zk: Handle,
     pub(super) path: String,
     pub(super) options: QueueOptions,
     /// The directory of the claims, as soon as it is known.
@@ -31,8 +31,10 @@ pub(super) struct QueueState {
     /// Held from counting the items until adding more.
     pub(super) put_lock: tokio::sync::Mutex<()>,
     pub(super) failed_items: Mutex<FailedItems>,
-    /// Each claim of the local consumers holds a clone, also during a pause.
-    pub(super) local_claims: Arc<()>,
+    /// The directory of a job queue's delayed jobs. They count towards the limit on the items.
+    pub(super) delayed_path: Option<String>,
+    /// See [`Self::claims_handle`].
+    claims_zk: Handle,
 }
 
 impl QueueState {
@@ -47,13 +49,29 @@ impl QueueState {
         };
         Self {
             zk: zk.for_recipe(&path, AclRule::Directory),
+            claims_zk: zk.for_recipe(&path, AclRule::Claims),
             path,
             options,
             claims_path,
             line_parent: OnceLock::new(),
             put_lock: tokio::sync::Mutex::default(),
             failed_items: Mutex::default(),
-            local_claims: Arc::default(),
+            delayed_path: None,
+        }
+    }
+
+    /// The ready jobs of a job queue, whose handle `zk` is.
+    pub(crate) fn for_jobs(
+        zk: &Handle,
+        ready_path: String,
+        delayed_path: String,
+        options: QueueOptions,
+    ) -> Self {
+        Self {
+            zk: zk.clone(),
+            claims_zk: zk.clone(),
+            delayed_path: Some(delayed_path),
+            ..Self::new(zk, ready_path, options)
         }
     }
 
@@ -184,7 +202,7 @@ impl QueueState {
         }
     }
 
-    pub(super) fn item_path(&self, name: &str) -> String {
+    pub(crate) fn item_path(&self, name: &str) -> String {
         child_path(&self.items_path(), name)
     }
 
@@ -199,14 +217,12 @@ impl QueueState {
     /// The handle for claims. Their fences need markers. If the ACLs allow nothing else, these are
     /// below the claims, where Curator and kazoo look only for the names of items.
     pub(super) fn claims_handle(&self) -> Handle {
-        let zk = self.zk.for_recipe(&self.path, AclRule::Claims);
-        zk.with_markers_down_to(&self.claims_path())
+        self.claims_zk.with_markers_down_to(&self.claims_path())
     }
 
     /// Counts all children as items if there are more than `listed_max`.
     pub(super) async fn count_items(&self, zk: &Handle, listed_max: usize) -> Result<usize> {
-        let stat = zk.exists(self.items_path()).await?;
-        let count = stat.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0));
+        let count = count_children(zk, &self.items_path()).await?;
         if count == 0 || count > listed_max {
             return Ok(count);
         }
@@ -238,12 +254,18 @@ impl QueueState {
     }
 }
 
+/// Returns zero for a missing znode.
+pub(crate) async fn count_children(zk: &Handle, path: &str) -> Result<usize> {
+    let stat = zk.exists(path).await?;
+    Ok(stat.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0)))
+}
+
 fn outer_claims_path(queue_path: &str) -> String {
     format!("{queue_path}-claims")
 }
 
 /// Whether the servers rejected a request because a znode does not exist.
-pub(super) fn is_missing(error: &zk_client::Error) -> bool {
+pub(crate) fn is_missing(error: &zk_client::Error) -> bool {
     error.kind() == ErrorKind::NoNode && error.outcome() == Outcome::NotApplied
 }
 
@@ -254,4 +276,4 @@ const CLAIMS_IN_CHROOT: &str = "a queue whose claims are inside the chroot";
 const LISTED_FOR_LEN_MAX: usize = 10_000;
 
 /// The size limit for the request that removes a batch. It is half of the default request limit.
-pub(super) const BATCH_BYTES_MAX: usize = 512 * 1024;
+const BATCH_BYTES_MAX: usize = 512 * 1024;

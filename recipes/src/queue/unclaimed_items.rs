@@ -44,8 +44,8 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The items of a queue that no consumer has claimed.
 pub(super) struct UnclaimedItems {
     queue: Arc<QueueState>,
-    items: WatchedChildren,
-    claims: WatchedChildren,
+    items: WatchedChildren<ItemKey>,
+    claims: WatchedChildren<ItemKey>,
     /// The number of items among which this consumer chooses. If several consumers all chose the
     /// first item, most of them would fail.
     choice_window: usize,
@@ -55,18 +55,19 @@ impl UnclaimedItems {
     pub(super) async fn open(queue: &Arc<QueueState>) -> Result<Self> {
         let zk = queue.zk.until_answered();
         let format = queue.options.format;
+        let parse = move |name: &str| format.parse(name);
         Ok(Self {
             queue: Arc::clone(queue),
-            items: WatchedChildren::start_watching(&zk, &queue.items_path(), format).await?,
-            claims: WatchedChildren::start_watching(&zk, &queue.claims_path(), format).await?,
+            items: WatchedChildren::start_watching(&zk, &queue.items_path(), parse).await?,
+            claims: WatchedChildren::start_watching(&zk, &queue.claims_path(), parse).await?,
             choice_window: 1,
         })
     }
 
     /// Waits until an item is due, and no other consumer has claimed it during a random delay. A
-    /// consumer that finds an item at once needs no delay, unless its last job has failed.
+    /// consumer that finds an item at once needs no delay.
     pub(super) async fn wait_for_item(&mut self) -> Result<()> {
-        let mut needs_delay = self.queue.failed_items().has_last_job_failed();
+        let mut needs_delay = false;
         loop {
             self.refresh().await?;
             match self.time_until_next_item() {
@@ -194,11 +195,7 @@ impl UnclaimedItems {
 
     /// The time until this consumer may take an item. `None` if only an event can bring one.
     fn time_until_next_item(&self) -> Option<Duration> {
-        let mut failed = self.queue.failed_items();
-        if failed.holds_too_many_claims() {
-            return None;
-        }
-
+        let failed = self.queue.failed_items();
         let mut waits = Vec::new();
         for item in self.items.names.difference(&self.claims.names) {
             let Some(end) = failed.pause_end(item) else {
@@ -208,16 +205,7 @@ impl UnclaimedItems {
             };
             waits.push(end - now());
         }
-        let wait = waits.into_iter().min()?;
-
-        // The state itself holds one of the references.
-        let are_others_working =
-            self.claims.names.len() >= Arc::strong_count(&self.queue.local_claims);
-        if are_others_working {
-            Some(wait.max(failed.remaining_backoff()))
-        } else {
-            Some(wait)
-        }
+        waits.into_iter().min()
     }
 
     /// Waits for an event, but at most for `wait`.

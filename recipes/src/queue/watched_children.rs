@@ -8,35 +8,38 @@ use zk_client::{Handle, WatchEvent, WatchItem, WatchStream};
 use zk_proto::path::parent_of;
 
 use crate::error::{Error, Result};
-use crate::layout::{ItemKey, QueueFormat};
+use crate::layout::ItemKey;
 
 /// Sorts in the order of the queue.
 pub(super) type ItemKeyAndName = (ItemKey, String);
 
-/// The names of the znodes below one path.
-pub(super) struct WatchedChildren {
+/// Returns the key by which a name sorts, or `None` for a foreign name.
+type NameParser<K> = Box<dyn Fn(&str) -> Option<K> + Send + Sync>;
+
+/// The names of the znodes below one path, each with its key.
+pub(crate) struct WatchedChildren<K> {
     zk: Handle,
     path: String,
-    format: QueueFormat,
+    parse: NameParser<K>,
     events: WatchStream,
-    pub(super) names: BTreeSet<ItemKeyAndName>,
+    pub(crate) names: BTreeSet<(K, String)>,
     /// Whether events may be missing, so that the names need a new list.
-    pub(super) is_outdated: bool,
+    pub(crate) is_outdated: bool,
     /// Why the events have ended. The stream reports that only once.
     end: Error,
 }
 
-impl WatchedChildren {
-    pub(super) async fn start_watching(
+impl<K: Ord> WatchedChildren<K> {
+    pub(crate) async fn start_watching(
         zk: &Handle,
         path: &str,
-        format: QueueFormat,
+        parse: impl Fn(&str) -> Option<K> + Send + Sync + 'static,
     ) -> Result<Self> {
         Ok(Self {
             events: zk.watch(path).recursive().await?,
             zk: zk.clone(),
             path: path.to_owned(),
-            format,
+            parse: Box::new(parse),
             names: BTreeSet::new(),
             is_outdated: true,
             end: Error::Stopped,
@@ -44,7 +47,7 @@ impl WatchedChildren {
     }
 
     /// Returns the names after all events that have already arrived.
-    pub(super) async fn refresh_names(&mut self) -> Result<&BTreeSet<ItemKeyAndName>> {
+    pub(crate) async fn refresh_names(&mut self) -> Result<&BTreeSet<(K, String)>> {
         loop {
             self.apply_events()?;
             if !self.is_outdated {
@@ -56,12 +59,19 @@ impl WatchedChildren {
             let listed = children.map_or_else(Vec::new, |children| children.names);
             self.names.clear();
             for name in listed {
-                if let Some(key) = self.format.parse(&name) {
+                if let Some(key) = (self.parse)(&name) {
                     self.names.insert((key, name));
                 }
                 consume_budget().await;
             }
             self.is_outdated = false;
+        }
+    }
+
+    /// Forgets a name whose znode is gone. An ACL may have hidden the event.
+    pub(crate) fn remove(&mut self, name: String) {
+        if let Some(key) = (self.parse)(&name) {
+            self.names.remove(&(key, name));
         }
     }
 
@@ -72,7 +82,7 @@ impl WatchedChildren {
         Ok(())
     }
 
-    pub(super) async fn wait_for_event(&mut self) -> Result<()> {
+    pub(crate) async fn wait_for_event(&mut self) -> Result<()> {
         let event = self.events.next().await;
         self.on_event(event)
     }
@@ -98,12 +108,12 @@ impl WatchedChildren {
         Ok(())
     }
 
-    /// Returns `None` unless the path is that of a direct child with the name of an item.
-    fn parse_child(&self, path: &str) -> Option<ItemKeyAndName> {
+    /// Returns `None` unless the path is that of a direct child whose name has a key.
+    fn parse_child(&self, path: &str) -> Option<(K, String)> {
         if parent_of(path) != self.path {
             return None;
         }
         let (_, name) = path.rsplit_once('/')?;
-        Some((self.format.parse(name)?, name.to_owned()))
+        Some(((self.parse)(name)?, name.to_owned()))
     }
 }

@@ -73,6 +73,14 @@ pub(crate) fn check_duration(name: &'static str, value: Duration) -> Result<()> 
     Ok(())
 }
 
+/// Checks the time for which an item or a job waits.
+pub(crate) fn check_delay(delay: Duration) -> Result<()> {
+    if delay > DURATION_MAX {
+        return Err(invalid_argument("delay", delay, "at most 100 years"));
+    }
+    Ok(())
+}
+
 /// Checks a fraction of a whole.
 pub(crate) fn check_share(name: &'static str, value: f64) -> Result<()> {
     if !(0.0..=1.0).contains(&value) {

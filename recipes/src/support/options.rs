@@ -5,12 +5,14 @@
 /// serde module that reads and writes the option in a configuration file. A setter that takes
 /// `impl Into<T>` for an `Option<T>` needs `in Some`.
 ///
+/// A visibility before the name applies to the fields.
+///
 /// Options are not `Copy`, so that a later option can be a text.
 ///
 /// The options of a typed recipe also have a codec: `Name<C = Json>` (ADR 36).
 macro_rules! options {
     (
-        $(#[$doc:meta])* $name:ident $(<$codec:ident = $default_codec:ident>)? {
+        $(#[$doc:meta])* $fields_vis:vis $name:ident $(<$codec:ident = $default_codec:ident>)? {
             $(
                 $(#[$option_doc:meta])*
                 $option:ident($taken:ty) $(in $wrapper:ident)?:
@@ -23,7 +25,7 @@ macro_rules! options {
         #[serde(default, deny_unknown_fields)]
         #[must_use = "options do nothing until a recipe gets them"]
         pub struct $name $(<$codec = $default_codec>)? {
-            $($(#[serde(with = $serde)])? $option: $type,)*
+            $($(#[serde(with = $serde)])? $fields_vis $option: $type,)*
             $(#[serde(skip)] codec: $codec,)?
         }
 

@@ -53,6 +53,7 @@ pub(crate) struct SharedClientState {
     state_changes: broadcast::WeakSender<StateChange>,
     next_watcher_id: AtomicU64,
     pub(crate) watch_events_max: usize,
+    pub(crate) request_bytes_max: usize,
     pub(crate) reply_bytes_max: usize,
     /// The first and the longest wait between two attempts.
     pub(crate) backoff: (Duration, Duration),
@@ -405,6 +406,7 @@ impl Client {
         let chroot = Some(settings.servers.chroot().to_owned()).filter(|chroot| chroot != "/");
         let timeout = settings.config.request_timeout;
         let watch_events_max = settings.config.watch_events_max;
+        let request_bytes_max = settings.config.request_bytes_max;
         let reply_bytes_max = settings.config.reply_bytes_max;
         let backoff = (settings.config.backoff_min, settings.config.backoff_max);
         let acl = settings.default_acl.clone().into();
@@ -422,6 +424,7 @@ impl Client {
             state_changes: channels.state_changes,
             next_watcher_id: AtomicU64::new(0),
             watch_events_max,
+            request_bytes_max,
             reply_bytes_max,
             backoff,
             random,

@@ -15,7 +15,7 @@ use crate::ops::derived_acl::{self, AclRule};
 use crate::ops::owned::OwnedNode;
 use crate::ops::retry::{Retry, RetryPolicy};
 use crate::ops::write_turns::{self, WriteTurn};
-use crate::ops::{admin, marker, tree};
+use crate::ops::{admin, commit_once, marker, tree};
 
 /// The settings that a recipe gives its handle. The handles of an application have the defaults.
 #[derive(Clone, Default)]
@@ -111,6 +111,17 @@ impl Handle {
     #[must_use]
     pub fn marker_directory(&self) -> &str {
         &self.shared_state().marker_directory
+    }
+
+    /// See [`ClientConfig::request_bytes_max`](crate::ClientConfig::request_bytes_max).
+    #[must_use]
+    pub fn request_bytes_max(&self) -> usize {
+        self.shared_state().request_bytes_max
+    }
+
+    /// Reads the leader's clock, in ms since 1970. This costs one write, to an idempotency key.
+    pub async fn read_clock_ms(&self) -> Result<i64> {
+        commit_once::read_clock_ms(self).await
     }
 
     /// Starts to count the attempts and the time of one operation.

@@ -127,6 +127,15 @@ impl Txn {
     }
 }
 
+/// See [`Handle::read_clock_ms`].
+pub(crate) async fn read_clock_ms(zk: &Handle) -> Result<i64> {
+    match zk.txn().apply_with_key(&mut zk.retry()).await? {
+        Some(applied) => Ok(applied.into_key_stat()?.mtime),
+        // The ACLs have refused a key. This call returns that error, unless they have changed.
+        None => Ok(zk.create_marker().await?.stat().ctime),
+    }
+}
+
 fn warn_about_missing_key(zk: &Handle) {
     const TEXT: &str = "the servers refuse a marker, so a lost reply leaves the outcome of a write \
                         unknown; let the client create and write znodes in its marker_directory";

@@ -5,7 +5,6 @@
 //! | [`AclRule::Directory`] | the handle's ACL | a copy | the handle's ACL |
 //! | [`AclRule::Claims`] | the handle's ACL | a copy | the handle's ACL |
 //! | [`AclRule::Records`] | the handle's ACL | a copy | private |
-//! | [`AclRule::DeadItems`] | the handle's ACL | a copy | private |
 //! | [A moved item](Handle::read_acl_for_move) | a copy | a copy | private |
 //! | [A staged value](Handle::with_acl_of) | a copy | a copy | an error if a reader is lost |
 //!
@@ -29,8 +28,6 @@ pub enum AclRule {
     Claims,
     /// Znodes with the application's data, such as revisions and tasks, and their directories.
     Records,
-    /// The directory to which the consumers of a queue move items.
-    DeadItems,
 }
 
 impl AclRule {
@@ -39,7 +36,7 @@ impl AclRule {
         let perms = match self {
             // The extended copy would be open, and would discard the protection of the handle.
             Self::Directory => Perms::CREATE,
-            Self::Claims | Self::Records | Self::DeadItems => USER_PERMS,
+            Self::Claims | Self::Records => USER_PERMS,
         };
         public_perms(source).contains(perms)
     }
@@ -52,7 +49,7 @@ impl AclRule {
             // This identity could have created the directory itself, with any ACL.
             Self::Directory if is_creator => perms | USER_PERMS,
             // An identity that may delete items is a consumer.
-            Self::Claims | Self::DeadItems if perms.contains(Perms::DELETE) => perms | USER_PERMS,
+            Self::Claims if perms.contains(Perms::DELETE) => perms | USER_PERMS,
             // Such a producer can wait in a line. In kazoo's `LockingQueue`, it can also consume.
             Self::Claims if is_creator && perms.contains(Perms::READ) => perms | USER_PERMS,
             // This identity can replace the data anyway. No identity gains READ.
@@ -62,7 +59,7 @@ impl AclRule {
     }
 
     const fn protects_data(self) -> bool {
-        matches!(self, Self::Records | Self::DeadItems)
+        matches!(self, Self::Records)
     }
 }
 

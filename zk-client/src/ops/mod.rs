@@ -3,7 +3,7 @@
 
 pub(crate) mod acl_copy;
 pub(crate) mod admin;
-mod commit_once;
+pub(crate) mod commit_once;
 mod create;
 mod create_loop;
 pub(crate) mod derived_acl;

@@ -51,24 +51,6 @@ pub(crate) enum QueueVerb {
         /// The queue
         path: String,
     },
-    /// Print the dead letters: the name, the time and the item of each
-    Dead {
-        /// The format of the queue
-        #[arg(long, default_value = "curator")]
-        format: QueueFormatArg,
-        /// The queue
-        path: String,
-    },
-    /// Put dead letters back into the queue, each exactly once, and print their names
-    Requeue {
-        /// The format of the queue
-        #[arg(long, default_value = "curator")]
-        format: QueueFormatArg,
-        /// The queue
-        path: String,
-        /// The names of the dead letters [default: all]
-        names: Vec<String>,
-    },
 }
 
 /// The program whose queue it is.
@@ -271,52 +253,12 @@ pub(super) async fn run_queue_verb(session: &CliSession, out: Printer, verb: Que
             }
             Ok(())
         }
-        QueueVerb::Dead { format, path } => {
-            print_dead_letters(out, &open_queue(session, path, format)).await
-        }
-        QueueVerb::Requeue {
-            format,
-            path,
-            names,
-        } => requeue_dead_letters(out, &open_queue(session, path, format), &names).await,
     }
 }
 
 fn open_queue(session: &CliSession, path: String, format: QueueFormatArg) -> Queue {
     let options = QueueOptions::default().format(format.into());
     Queue::with_options(session.chroot_handle(), path, options)
-}
-
-async fn print_dead_letters(out: Printer, queue: &Queue) -> Result {
-    for letter in queue.dead_letters().await? {
-        let (name, time) = (letter.name(), to_unix_ms(letter.time));
-        for item in &letter.items {
-            let item = String::from_utf8_lossy(item);
-            out.print(&TextOrJson {
-                json: json!({ "name": name, "time_ms": time, "item": item }),
-                text: format!("{name}\t{}\t{item}", format_date(time)),
-            })?;
-        }
-    }
-    Ok(())
-}
-
-/// An unknown name is an error before any change.
-async fn requeue_dead_letters(out: Printer, queue: &Queue, names: &[String]) -> Result {
-    let mut letters = queue.dead_letters().await?;
-    let is_unknown = |name: &&String| letters.iter().all(|letter| letter.name() != *name);
-    if let Some(name) = names.iter().find(is_unknown) {
-        let message = format!("there is no dead letter {name}; `zk queue dead` lists them");
-        return Err(CliError::InvalidData(message));
-    }
-    letters.retain(|letter| names.is_empty() || names.iter().any(|name| name == letter.name()));
-    for letter in letters {
-        let is_requeued = queue.requeue(&letter).await?;
-        if is_requeued {
-            print_text(out, "name", letter.name().as_bytes())?;
-        }
-    }
-    Ok(())
 }
 
 pub(super) async fn run_counter_verb(

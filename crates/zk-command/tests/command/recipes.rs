@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use zk_recipes::{JobError, Queue, Registry, ServiceInstance, TaskPool};
+use zk_recipes::{Registry, ServiceInstance, TaskPool};
 use zk_testkit::TestServer;
 
 use crate::{expect_output, run_zk, run_zk_with_args, spawn_zk, wait_for_output, zk_command};
@@ -24,27 +24,6 @@ async fn each_item_of_a_queue_is_taken_once() {
     expect_output(&server, "queue take --count 2 /p", "a\nb\n").await;
     let refused = run_zk(&server, "queue put --format simple --priority 1 /q x").await;
     assert_eq!(refused.code, Some(1), "{}", refused.err);
-}
-
-#[tokio::test]
-async fn dead_letters_are_listed_and_put_back_once() {
-    let server = TestServer::start().await.unwrap();
-    let queue = Queue::new(&server.client().await.unwrap(), "/q");
-    queue.put_all(["a", "b"]).await.unwrap();
-    for _ in 0..2 {
-        let job = queue.deliveries().next().await.unwrap().unwrap();
-        job.fail(JobError::permanent("no")).await.unwrap();
-    }
-    let letters = run_zk(&server, "queue dead /q --json").await.json();
-    assert!(letters.iter().map(|letter| &letter["item"]).eq(["a", "b"]));
-
-    let requeue_second = "queue requeue /q queue-0000000001";
-    expect_output(&server, requeue_second, "queue-0000000001\n").await;
-    let repeated = run_zk(&server, requeue_second).await;
-    assert!(repeated.err.contains("no dead letter"), "{}", repeated.err);
-    expect_output(&server, "queue requeue /q", "queue-0000000000\n").await;
-    expect_output(&server, "queue take --count 2 /q", "b\na\n").await;
-    expect_output(&server, "queue dead /q", "").await;
 }
 
 #[tokio::test]

@@ -107,6 +107,19 @@ fn a_handler_can_name_the_pause_or_give_up() {
 }
 
 #[test]
+fn a_run_that_snoozes_uses_no_attempt() {
+    let mut fleet = Fleet::hourly(CronOptions::default().attempts_max(1));
+    let (time, _) = fleet.wait_for_attempt();
+    for number in [2, 3] {
+        fleet.fail(JobError::snooze(SECOND));
+        assert_eq!(fleet.wait_for_attempt(), (time, number));
+    }
+    assert_eq!(fleet.now, time + 2 * SECOND);
+    fleet.fail("broken".into());
+    assert_eq!(fleet.result(), RunResult::Failed);
+}
+
+#[test]
 fn only_the_latest_second_of_a_missed_year_runs() {
     let mut schedules = vec![Schedule::every(SECOND).unwrap()];
     #[cfg(feature = "cron")]

@@ -53,10 +53,6 @@ pub(super) fn start(task: &mut AppTask, kind: QueueKind, consumer: ConsumerKind)
     if random.chance(300) {
         options = options.work_max(Duration::from_secs(1));
     }
-    if random.chance(300) {
-        // No item reaches this limit, but consumers count deliveries and take the count back.
-        options = options.deliveries_max(1_000);
-    }
     if kind != QueueKind::Delay && random.chance(250) {
         options = options.format(match consumer {
             ConsumerKind::Items => QueueFormat::Kazoo,

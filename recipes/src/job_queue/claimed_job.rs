@@ -1,0 +1,252 @@
+//! The transactions of a job that a worker has claimed.
+//!
+//! A worker writes the job once before its handler runs, which raises the version from 0 to 1. Each
+//! result deletes that znode. So a worker that claims a job with a higher version knows that an
+//! attempt has ended without a result. The write adds no byte, so a full quota allows it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::try_join;
+use rand::RngExt;
+use tracing::{error, warn};
+use zk_client::ops::TxnOp;
+use zk_client::{CodecError, Handle, Stat, TxnResult};
+
+use super::document::{JobFailure, set_attempts};
+use super::store::{JobStore, JobTarget, read_clock};
+use crate::error::{Error, LossReason, Result};
+use crate::guard::term::Term;
+use crate::job::metrics::record_wait;
+use crate::job::{JobError, RetryAdvice};
+use crate::layout::JobDirectory;
+use crate::queue::claim_source::ClaimedNode;
+use crate::queue::item_node::{ExpectedNode, commit_if_present, item_txn};
+use crate::queue::state::is_missing;
+use crate::simulation::{host_name, rng};
+use crate::support::arguments::DURATION_MAX;
+use crate::support::attempts::RetryExt;
+use crate::support::clock::from_unix_ms;
+
+/// A job that no worker can decode becomes a dead letter after this time.
+const UNDECODABLE_AGE_MAX: Duration = Duration::from_secs(86_400);
+
+const CRASH_MESSAGE: &str = "the attempt has no result: its worker has crashed, has lost its \
+                             session, or could not store the result";
+
+/// A job in `ready`, with this worker's claim. Dropping it releases the claim.
+#[derive(Debug)]
+pub(super) struct ClaimedJob {
+    store: Arc<JobStore>,
+    claimed: ClaimedNode,
+    /// The number of attempts that the job has failed.
+    pub(super) failures: u32,
+}
+
+/// Where a failure has left a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FailureOutcome {
+    Retry,
+    Dead,
+}
+
+impl ClaimedJob {
+    pub(super) fn new(store: &Arc<JobStore>, claimed: ClaimedNode, failures: u32) -> Self {
+        let store = Arc::clone(store);
+        Self {
+            store,
+            claimed,
+            failures,
+        }
+    }
+
+    pub(super) const fn term(&self) -> &Term {
+        self.claimed.claim.term()
+    }
+
+    pub(super) fn path(&self) -> String {
+        self.store.ready.item_path(&self.claimed.name)
+    }
+
+    pub(super) const fn data(&self) -> &Bytes {
+        &self.claimed.node.data
+    }
+
+    pub(super) const fn has_begun(&self) -> bool {
+        self.claimed.node.stat.version != 0
+    }
+
+    /// Records that the attempts of these jobs begin: of all of them, or of none.
+    pub(super) async fn begin_all(jobs: &mut [&mut Self]) -> Result<()> {
+        let Some(first) = jobs.first() else {
+            return Ok(());
+        };
+        let zk = first.session();
+        let writes = jobs
+            .iter()
+            .map(|job| zk.set(job.path(), job.data()).version(0));
+        let results = writes
+            .fold(zk.txn(), zk_client::Txn::op)
+            .commit_once()
+            .await?;
+        for (job, result) in jobs.iter_mut().zip(results) {
+            job.claimed.node.stat.version = 1;
+            if let TxnResult::Set(stat) = result {
+                let wait = from_unix_ms(stat.mtime).duration_since(from_unix_ms(stat.ctime));
+                record_wait(&job.store.path, wait.unwrap_or_default());
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the job, and counts it in the version of `done`. Returns the Stat of that znode,
+    /// unless the reply was lost.
+    pub(super) async fn finish(&self) -> Result<Option<Stat>> {
+        let count = self
+            .store
+            .zk
+            .set(self.store.path_of(JobDirectory::Done), "");
+        Ok(match self.remove_with(count.into()).await? {
+            Some(TxnResult::Set(stat)) => Some(stat),
+            _ => None,
+        })
+    }
+
+    /// Lets the job run again after `delay`, without using an attempt.
+    pub(super) async fn postpone(&self, delay: Duration) -> Result<()> {
+        let zk = self.session();
+        let target = if delay.is_zero() {
+            JobTarget::Ready
+        } else {
+            JobTarget::Delayed(read_clock(&zk).await? + delay.min(DURATION_MAX))
+        };
+        let acl = zk.read_acl_for_move(&self.path()).await?;
+        let create = self.store.create_job(target, self.data().clone());
+        self.remove_with(create.acl(acl).into()).await.map(drop)
+    }
+
+    /// Records an attempt of this worker that has failed.
+    pub(super) async fn fail(&self, error: &JobError) -> Result<FailureOutcome> {
+        let failures = self.failures.saturating_add(1);
+        self.record_failure(failures, error, host_name()).await
+    }
+
+    /// Records the attempt of an earlier worker, which has left no result.
+    pub(super) async fn fail_after_crash(&self) -> Result<FailureOutcome> {
+        let failures = self.failures.saturating_add(1);
+        self.record_failure(failures, &CRASH_MESSAGE.into(), None)
+            .await
+    }
+
+    /// Leaves the job to workers with another version, unless it has waited for too long.
+    pub(super) async fn skip_undecodable(&self, error: &CodecError) -> Result<()> {
+        let now = read_clock(&self.session()).await?;
+        let deadline = from_unix_ms(self.claimed.node.stat.ctime) + UNDECODABLE_AGE_MAX;
+        let Ok(time_left) = deadline.duration_since(now) else {
+            let error = JobError::permanent(format!("cannot decode the job: {error}"));
+            return self
+                .record_failure(self.failures, &error, host_name())
+                .await
+                .map(drop);
+        };
+        warn!(
+            path = self.path(), %error,
+            "cannot decode the job; leaving it to other workers, and it dies after a day"
+        );
+        self.store.ready.skip_item(&self.claimed.name, time_left);
+        Ok(())
+    }
+
+    /// Logs that a write was refused. This worker then skips the job for a growing time, so that
+    /// it finishes other jobs.
+    pub(super) fn on_write_error(&self, error: &Error, consequence: &str) {
+        warn!(path = self.path(), %error, "{consequence}");
+        let is_claim_lost = matches!(error, Error::Lost(_)) || error.session_end().is_some();
+        if !is_claim_lost {
+            self.store.ready.pause_item(&self.claimed.name);
+        }
+    }
+
+    /// Moves the job to `delayed` or to `dead`, with its error.
+    async fn record_failure(
+        &self,
+        failures: u32,
+        error: &JobError,
+        host: Option<String>,
+    ) -> Result<FailureOutcome> {
+        let zk = self.session();
+        let path = self.path();
+        let read_acl = async { Ok(zk.read_acl_for_move(&path).await?) };
+        let (now, acl) = try_join(read_clock(&zk), read_acl).await?;
+
+        let delay = self.choose_delay(failures, error.advice);
+        let target = delay.map_or(JobTarget::Dead(now), |delay| {
+            JobTarget::Delayed(now + delay)
+        });
+        let failure = JobFailure::new(error.to_string(), host, now);
+        let data = set_attempts(self.data(), failures, Some(failure))?;
+        let create = self.store.create_job(target, data);
+        self.remove_with(create.acl(acl).into()).await?;
+
+        let Some(delay) = delay else {
+            error!(path, attempts = failures, %error, "the job has failed, and is a dead letter");
+            return Ok(FailureOutcome::Dead);
+        };
+        warn!(path, attempts = failures, ?delay, %error, "the job has failed; retrying it later");
+        Ok(FailureOutcome::Retry)
+    }
+
+    /// Returns `None` if the job gets no further attempt.
+    fn choose_delay(&self, failures: u32, advice: RetryAdvice) -> Option<Duration> {
+        let options = &self.store.options;
+        match advice {
+            _ if failures >= options.max_attempts => None,
+            RetryAdvice::Never => None,
+            RetryAdvice::After(delay) | RetryAdvice::Snooze(delay) => Some(delay.min(DURATION_MAX)),
+            RetryAdvice::AfterUsualPause => {
+                Some(rng().random_range(options.backoff_range(failures)))
+            }
+        }
+    }
+
+    /// Deletes the job and its claim, and applies `op` in the same transaction. Returns the result
+    /// of `op`. After an expired lease the claim may still exist, so the servers decide.
+    async fn remove_with(&self, op: TxnOp) -> Result<Option<TxnResult>> {
+        let ClaimedNode { node, claim, .. } = &self.claimed;
+        // The term ends first, so that the deletion of the claim does not count as a loss.
+        self.term().end(LossReason::Released);
+        let zk = self.session();
+        let txn = claim.add_release_to_txn(item_txn(&zk));
+        let txn = txn.op(zk.delete(self.path()).version(node.stat.version));
+        let op_index = txn.len();
+        let txn = txn.op(op);
+
+        // The claim has the name of its job, so it may have become that of another worker.
+        let own_claim = claim.first_node();
+        let expected = [ExpectedNode::new(
+            &zk,
+            own_claim.path().to_owned(),
+            own_claim.stat().czxid,
+        )];
+        loop {
+            match commit_if_present(&zk, txn.clone(), &expected).await {
+                Ok(Some(mut results)) => return Ok(results.pop()),
+                Ok(None) => break,
+                Err(Error::Client(error)) if is_missing(&error) => {
+                    if error.txn_index() != Some(op_index) {
+                        break;
+                    }
+                    self.store.create_directories(&zk).await?;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Err(self.term().rejected_write_loss().into())
+    }
+
+    /// The session of the claim. Its requests fail after the claim has expired.
+    fn session(&self) -> Handle {
+        self.claimed.claim.session().until_answered()
+    }
+}

@@ -1,0 +1,57 @@
+//! The value that the handler of a job queue gets.
+
+use std::ops::Deref;
+use std::time::Duration;
+
+use crate::guard::term::Term;
+
+/// One attempt of a job. It dereferences to the [`Term`] of its claim. Each attempt of a job has a
+/// higher fencing token than the earlier ones, and its fence fails before the next attempt begins.
+///
+/// ```
+/// # use zk_recipes::{Job, JobError};
+/// async fn send_mail(job: Job<String>) -> Result<(), JobError> {
+///     println!("attempt {} to reach {}", job.attempt(), job.args());
+///     Ok(())
+/// }
+/// ```
+#[derive(Debug)]
+pub struct Job<T> {
+    pub(super) term: Term,
+    pub(super) args: T,
+    pub(super) attempt: u32,
+}
+
+impl<T> Job<T> {
+    /// The arguments with which the job was added.
+    #[must_use]
+    pub const fn args(&self) -> &T {
+        &self.args
+    }
+
+    /// Returns the arguments. The claim lasts until the handler returns.
+    #[must_use]
+    pub fn into_args(self) -> T {
+        self.args
+    }
+
+    /// The number of this attempt in the whole fleet, from 1. Only failed attempts count.
+    #[must_use]
+    pub const fn attempt(&self) -> u32 {
+        self.attempt
+    }
+
+    /// Lets this attempt run for another `time`, starting now. This never shortens its time, and
+    /// has no effect without a [`timeout`](super::JobQueueOptions::timeout).
+    pub fn extend(&self, time: Duration) {
+        self.term.extend_time_limit(time);
+    }
+}
+
+impl<T> Deref for Job<T> {
+    type Target = Term;
+
+    fn deref(&self) -> &Term {
+        &self.term
+    }
+}

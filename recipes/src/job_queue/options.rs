@@ -1,0 +1,87 @@
+//! The options of a job queue, and the backoff that follows from them.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use crate::error::Result;
+use crate::job::SHUTDOWN_GRACE_DEFAULT;
+use crate::support::arguments::{check_duration, invalid_argument};
+use crate::support::attempts::doubled_pause;
+use crate::support::options::options;
+
+options! {
+    /// Options of a [`JobQueue`](crate::JobQueue). Only producers use `max_jobs`, and only workers
+    /// use the others. With the defaults, a job outlasts an outage of 12 hours. A value of zero,
+    /// except for `shutdown_grace`, makes each operation fail with
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument).
+    pub(super) JobQueueOptions {
+        /// Sets how many jobs this worker runs at a time. Default: 10.
+        concurrency(usize): usize = 10;
+        /// Sets after how many failed attempts a job becomes a dead letter. Default: 35.
+        max_attempts(u32): u32 = 35;
+        /// Sets the least delay before the first retry. It doubles with each further failure, and
+        /// the jitter adds up to the same amount. Default: `1s`.
+        backoff(Duration): Duration = Duration::from_secs(1), as "humantime_serde";
+        /// Sets the longest delay before a retry. At this limit, the jitter chooses between half of
+        /// it and all of it. Default: `1h`.
+        max_backoff(Duration): Duration = Duration::from_secs(3600), as "humantime_serde";
+        /// Sets the time after which an attempt is stopped and counts as failed, unless its handler
+        /// [extends](crate::Job::extend) it. Default: no limit.
+        timeout(Duration): Option<Duration> = None, as "humantime_serde";
+        /// Sets the number of ready, running and delayed jobs at which producers wait. Producers
+        /// that count at the same time, or during a move, can exceed it. Default: no limit.
+        max_jobs(u32): Option<u32> = None;
+        /// Sets how long running jobs may continue after a shutdown has begun. Default: `10s`.
+        shutdown_grace(Duration): Duration = SHUTDOWN_GRACE_DEFAULT, as "humantime_serde";
+    }
+}
+
+impl JobQueueOptions {
+    pub(super) fn check(&self) -> Result<()> {
+        let counts = [
+            ("concurrency", self.concurrency == 0),
+            ("max_attempts", self.max_attempts == 0),
+            ("max_jobs", self.max_jobs == Some(0)),
+        ];
+        if let Some((name, _)) = counts.into_iter().find(|(_, is_zero)| *is_zero) {
+            return Err(invalid_argument(name, 0, "more than zero"));
+        }
+        check_duration("backoff", self.backoff)?;
+        check_duration("max_backoff", self.max_backoff)?;
+        self.timeout
+            .map_or(Ok(()), |timeout| check_duration("timeout", timeout))
+    }
+
+    /// The possible delays after this many failed attempts, from 1. This is "equal jitter" in
+    /// Marc Brooker, "Exponential Backoff And Jitter" (2015).
+    pub(super) fn backoff_range(&self, failures: u32) -> RangeInclusive<Duration> {
+        let longest = doubled_pause(self.backoff, failures, self.max_backoff).min(self.max_backoff);
+        longest / 2..=longest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn the_backoff_doubles_from_a_second_to_an_hour() {
+        let options = JobQueueOptions::default();
+        assert_eq!(options.backoff_range(1), SECOND..=2 * SECOND);
+        assert_eq!(options.backoff_range(3), 4 * SECOND..=8 * SECOND);
+        assert_eq!(
+            options.backoff_range(u32::MAX),
+            1800 * SECOND..=3600 * SECOND
+        );
+    }
+
+    #[test]
+    fn the_default_attempts_outlast_twelve_hours_with_any_jitter() {
+        let options = JobQueueOptions::default();
+        let shortest =
+            (1..options.max_attempts).map(|failures| *options.backoff_range(failures).start());
+        assert!(shortest.sum::<Duration>() >= 12 * 3600 * SECOND);
+    }
+}

@@ -1,0 +1,199 @@
+//! Replaces the directory `ready` before its sequence numbers end.
+//!
+//! A directory numbers 2³¹ children, and refuses sequential creates afterwards. Running jobs stay
+//! in `ready`, so a busy queue is never empty. One transaction therefore deletes the jobs and the
+//! directory, and creates them again. It fails if a job has come or gone since the worker read
+//! them, and the next attempt follows soon.
+
+use std::convert::Infallible;
+
+use futures::future::{try_join, try_join_all};
+use tokio::time::sleep;
+use tracing::{info, warn};
+use zk_client::__private::has_hidden_hash;
+use zk_client::{Acl, Children, ErrorKind, Handle, Node, Stat, Txn};
+
+use super::store::{JobStore, JobTarget};
+use crate::error::{Error, Result, is_write_conflict};
+use crate::layout::{JobDirectory, QueueFormat};
+use crate::simulation::acl_poll_interval;
+use crate::support::attempts::{Attempt, RetryExt, TaskBackoff, repeat};
+
+/// Half of the sequence numbers. At 100 jobs a second, the other half lasts for four months.
+const RENEWAL_CREATES: u32 = 1 << 30;
+
+/// With more jobs, a worker does not read them to find out whether they fit into a transaction.
+const RENEWED_JOBS_MAX: i32 = 1000;
+
+/// Runs until the client is closed.
+pub(super) async fn renew_when_due(store: &JobStore) -> Result<Infallible> {
+    let zk = store.zk.until_answered();
+    let path = store.path_of(JobDirectory::Ready);
+    let mut backoff = TaskBackoff::new(&zk, &path);
+    loop {
+        if let Err(error) = renew_if_due(store, &zk, &path).await {
+            backoff.pause(error).await?;
+        }
+        sleep(acl_poll_interval()).await;
+    }
+}
+
+async fn renew_if_due(store: &JobStore, zk: &Handle, path: &str) -> Result<()> {
+    let attempt = || async {
+        match try_renew(store, zk, path).await {
+            Err(Error::Client(error)) if is_race(&error) => Ok(Attempt::Conflict),
+            result => result.map(Attempt::Done),
+        }
+    };
+    repeat(zk, attempt).await
+}
+
+/// Whether the jobs have changed since the worker read them.
+fn is_race(error: &zk_client::Error) -> bool {
+    is_write_conflict(error) || error.kind() == ErrorKind::NotEmpty
+}
+
+async fn try_renew(store: &JobStore, zk: &Handle, path: &str) -> Result<()> {
+    let Some(directory) = zk.get(path).optional().await? else {
+        return Ok(());
+    };
+    let creates = count_creates(&directory.stat);
+    if creates < RENEWAL_CREATES {
+        return Ok(());
+    }
+    let Some(acl) = copy_whole_acl(zk, path).await? else {
+        warn!(
+            path,
+            creates, "{RUNNING_OUT}; give a worker the permission ADMIN on it"
+        );
+        return Ok(());
+    };
+    let Some(jobs) = read_few_jobs(store, zk, &directory.stat).await? else {
+        return Ok(());
+    };
+
+    let mut txn = zk.txn();
+    for job in &jobs {
+        txn = txn.op(zk.delete(&job.path).version(job.node.stat.version));
+    }
+    txn = txn.op(zk.delete(path).version(directory.stat.version));
+    txn = txn.op(zk.create(path, directory.data).acl(acl));
+    let add_job = |txn, job: ReadyJob| job.add_create(txn, store);
+    jobs.into_iter().fold(txn, add_job).await?;
+    info!(
+        path,
+        creates, "renewed the directory, so that its sequence numbers begin again"
+    );
+    Ok(())
+}
+
+const RUNNING_OUT: &str = "the directory has used more than half of its sequence numbers";
+
+/// A client's `cversion` counts creates and deletes, and wraps.
+const fn count_creates(stat: &Stat) -> u32 {
+    stat.cversion
+        .wrapping_add(stat.num_children)
+        .cast_unsigned()
+        / 2
+}
+
+/// Returns `None` if a copy would lock out a user whose hash the server hides.
+async fn copy_whole_acl(zk: &Handle, path: &str) -> Result<Option<Vec<Acl>>> {
+    let (acl, _) = zk.get_acl(path).await?;
+    let hidden_count = acl.iter().filter(|entry| has_hidden_hash(entry)).count();
+    if hidden_count == 0 {
+        return Ok(Some(acl));
+    }
+    let copy = zk.read_acl_for_move(path).await?;
+    Ok((copy.len() == acl.len()).then_some(copy))
+}
+
+/// Reads the children of `ready` in their order. Returns `None` if one transaction cannot hold them.
+async fn read_few_jobs(
+    store: &JobStore,
+    zk: &Handle,
+    directory: &Stat,
+) -> Result<Option<Vec<ReadyJob>>> {
+    let path = store.path_of(JobDirectory::Ready);
+    let warn_of_backlog = || {
+        warn!(
+            path,
+            "{RUNNING_OUT}; a worker renews it when it has fewer jobs"
+        )
+    };
+    if directory.num_children > RENEWED_JOBS_MAX {
+        warn_of_backlog();
+        return Ok(None);
+    }
+    let Children {
+        mut names, stat, ..
+    } = zk.children(&path).await?;
+    if stat.czxid != directory.czxid {
+        // Another worker has renewed it. New numbers could now be those of other jobs.
+        return Ok(None);
+    }
+    names.sort_by_cached_key(|name| QueueFormat::Simple.parse(name));
+    let jobs = try_join_all(names.iter().map(|name| ReadyJob::read(store, zk, name))).await?;
+    let mut batches = store.split_into_batches(jobs, |job| &job.node.data);
+    if batches.len() > 1 {
+        warn_of_backlog();
+        return Ok(None);
+    }
+    Ok(Some(batches.pop().unwrap_or_default()))
+}
+
+/// A child of `ready`.
+struct ReadyJob {
+    path: String,
+    node: Node,
+    acl: Vec<Acl>,
+    is_job: bool,
+}
+
+impl ReadyJob {
+    async fn read(store: &JobStore, zk: &Handle, name: &str) -> Result<Self> {
+        let path = store.job_path(JobDirectory::Ready, name);
+        let (node, acl) =
+            try_join(zk.get(&path).into_future(), zk.read_acl_for_move(&path)).await?;
+        let is_job = QueueFormat::Simple.parse(name).is_some();
+        Ok(Self {
+            path,
+            node,
+            acl,
+            is_job,
+        })
+    }
+
+    /// A job that has begun keeps its name and the version 1, so that its worker can record the
+    /// result. The other jobs get new numbers, so that they stay ahead of later ones.
+    fn add_create(self, txn: Txn, store: &JobStore) -> Txn {
+        let Self {
+            path,
+            node,
+            acl,
+            is_job,
+        } = self;
+        if is_job && node.stat.version == 0 {
+            return txn.op(store.create_job(JobTarget::Ready, node.data).acl(acl));
+        }
+        txn.op(store.zk.create(&path, "").acl(acl))
+            .set(path, node.data)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_creates_follow_from_a_cversion_that_has_wrapped() {
+        for (creates, num_children) in [(0, 0), (7, 2), (1 << 30, 0), (i32::MAX, 5)] {
+            let stat = Stat {
+                cversion: i32::wrapping_mul(creates, 2).wrapping_sub(num_children),
+                num_children,
+                ..Stat::default()
+            };
+            assert_eq!(count_creates(&stat), creates.cast_unsigned());
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Slows a worker down while its jobs fail and those of other workers succeed.
+//!
+//! A broken host that fails each job at once is always free, so it would take most of a backlog.
+//! But most failures are shared, as in an outage of a database or a run of bad jobs. A worker
+//! therefore compares itself with the fleet, whose successes the version of `done` counts.
+
+use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
+use std::time::{Duration, SystemTime};
+
+use futures::future::try_join;
+use zk_client::Stat;
+
+use super::store::{JobStore, read_clock};
+use crate::error::Result;
+use crate::layout::JobDirectory;
+use crate::support::attempts::RetryExt;
+use crate::support::clock::from_unix_ms;
+
+/// A slot stays empty this long for each job that the others have finished since this worker's
+/// last success.
+const PAUSE_PER_SUCCESS: Duration = Duration::from_millis(10);
+
+/// The longest pause. The others count as failing too if they have finished no job for this time.
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// The version of `done` at the last success of one worker.
+#[derive(Debug)]
+pub(super) struct LastSuccess(AtomicI32);
+
+impl LastSuccess {
+    pub(super) const fn new(done: &Stat) -> Self {
+        Self(AtomicI32::new(done.version))
+    }
+
+    pub(super) fn record(&self, done: &Stat) {
+        self.0.store(done.version, Relaxed);
+    }
+
+    /// How long the slot of a failed job should stay empty.
+    pub(super) async fn read_pause(&self, store: &JobStore) -> Result<Duration> {
+        let zk = store.zk.retrying();
+        let read_done = async { Ok(zk.exists(store.path_of(JobDirectory::Done)).await?) };
+        let (now, done) = try_join(read_clock(&zk), read_done).await?;
+        Ok(done.map_or(Duration::ZERO, |done| self.pause_at(now, &done)))
+    }
+
+    fn pause_at(&self, now: SystemTime, done: &Stat) -> Duration {
+        if from_unix_ms(done.mtime) + PAUSE_MAX <= now {
+            return Duration::ZERO;
+        }
+        let successes = done.version.wrapping_sub(self.0.load(Relaxed));
+        let successes = u32::try_from(successes).unwrap_or(0);
+        (PAUSE_PER_SUCCESS * successes).min(PAUSE_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slot_pauses_only_for_recent_successes_of_others() {
+        for (own_version, version, age_ms, pause_ms) in [
+            (5, 5, 0, 0),
+            (5, 8, 0, 30),
+            (5, 5000, 1999, 2000),
+            (5, 5000, 2000, 0),
+            (i32::MAX, i32::MIN, 0, 10),
+            (5, 1, 0, 0),
+        ] {
+            let done = Stat {
+                version,
+                ..Stat::default()
+            };
+            let pause = LastSuccess(own_version.into()).pause_at(from_unix_ms(age_ms), &done);
+            assert_eq!(
+                pause,
+                Duration::from_millis(pause_ms),
+                "{version} after {own_version}"
+            );
+        }
+    }
+}

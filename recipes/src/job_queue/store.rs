@@ -1,0 +1,189 @@
+//! The znodes of a job queue, and how a job enters each directory.
+//!
+//! `ready` and `running` are a plain queue and its claims, so its consumer finds the jobs. A job
+//! gets a new name with each move. So a repeated move fails, and a name has at most one attempt.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use rand::RngExt;
+use serde::Serialize;
+use zk_client::__private::AclRule;
+use zk_client::ops::Create;
+use zk_client::{CodecError, Handle, Txn};
+
+use super::JobQueueOptions;
+use super::document::encode_new_job;
+use crate::error::Result;
+use crate::layout::{JobDirectory, QueueFormat, READY_JOB_PREFIX, child_path, timed_job_name};
+use crate::queue::QueueOptions;
+use crate::queue::state::QueueState;
+use crate::simulation::rng;
+use crate::support::arguments::check_path;
+use crate::support::attempts::RetryExt;
+use crate::support::clock::{from_unix_ms, to_unix_ms};
+
+/// The state that a job queue shares with its clones and its workers.
+#[derive(Debug)]
+pub(super) struct JobStore {
+    pub(super) zk: Handle,
+    pub(super) path: String,
+    pub(super) options: JobQueueOptions,
+    pub(super) ready: Arc<QueueState>,
+}
+
+/// The state that a new or a moved job enters.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum JobTarget {
+    Ready,
+    /// The job is due at this time.
+    Delayed(SystemTime),
+    /// The job has died at this time.
+    Dead(SystemTime),
+}
+
+impl JobStore {
+    pub(super) fn new(zk: &Handle, path: String, options: JobQueueOptions) -> Self {
+        let zk = zk.for_recipe(&path, AclRule::Directory);
+        let zk = zk.with_markers_down_to(&path);
+        let path_of = |directory: JobDirectory| child_path(&path, directory.name());
+        let mut ready_options = QueueOptions::default()
+            .format(QueueFormat::Simple)
+            .claims(path_of(JobDirectory::Running));
+        if let Some(max_jobs) = options.max_jobs {
+            ready_options = ready_options.items_max(max_jobs);
+        }
+        let ready = QueueState::for_jobs(
+            &zk,
+            path_of(JobDirectory::Ready),
+            path_of(JobDirectory::Delayed),
+            ready_options,
+        );
+        Self {
+            zk,
+            path,
+            options,
+            ready: Arc::new(ready),
+        }
+    }
+
+    pub(super) fn check(&self) -> Result<()> {
+        check_path(&self.path)?;
+        self.options.check()
+    }
+
+    pub(super) fn path_of(&self, directory: JobDirectory) -> String {
+        child_path(&self.path, directory.name())
+    }
+
+    pub(super) fn job_path(&self, directory: JobDirectory, name: &str) -> String {
+        child_path(&self.path_of(directory), name)
+    }
+
+    pub(super) async fn create_directories(&self, zk: &Handle) -> Result<()> {
+        let creates = JobDirectory::ALL.map(|directory| zk.ensure(self.path_of(directory)));
+        try_join_all(creates).await?;
+        Ok(())
+    }
+
+    /// Prepares the create of a job, under a name that no job has had.
+    pub(super) fn create_job(&self, target: JobTarget, data: Bytes) -> Create {
+        let (directory, time) = match target {
+            JobTarget::Ready => {
+                let prefix = self.job_path(JobDirectory::Ready, READY_JOB_PREFIX);
+                return self.zk.create(prefix, data).sequential();
+            }
+            JobTarget::Delayed(time) => (JobDirectory::Delayed, time),
+            JobTarget::Dead(time) => (JobDirectory::Dead, time),
+        };
+        let name = timed_job_name(to_unix_ms(time), rng().random());
+        self.zk.create(self.job_path(directory, &name), data)
+    }
+
+    /// The limit for a job, and for the jobs of one transaction. The other half of a request is for
+    /// paths, ACLs and errors.
+    pub(super) fn job_bytes_max(&self) -> usize {
+        self.zk.request_bytes_max().div_ceil(2)
+    }
+
+    /// Divides jobs into batches that each fit into one transaction. `data_of` returns their data.
+    pub(super) fn split_into_batches<J>(
+        &self,
+        jobs: Vec<J>,
+        data_of: fn(&J) -> &Bytes,
+    ) -> Vec<Vec<J>> {
+        // The names, the encoding and a usual ACL of two operations.
+        const OVERHEAD_BYTES: usize = 512;
+        let overhead_bytes = OVERHEAD_BYTES + 2 * (self.zk.root().len() + self.path.len());
+        let mut batches: Vec<Vec<J>> = Vec::new();
+        let mut batch_bytes = 0;
+        for job in jobs {
+            let bytes = data_of(&job).len() + overhead_bytes;
+            batch_bytes += bytes;
+            match batches.last_mut() {
+                Some(batch) if batch_bytes <= self.job_bytes_max() => batch.push(job),
+                _ => {
+                    batches.push(vec![job]);
+                    batch_bytes = bytes;
+                }
+            }
+        }
+        batches
+    }
+}
+
+/// How a producer adds jobs.
+impl JobStore {
+    /// Returns the documents of new jobs. Refuses a job that a worker could not move.
+    pub(super) fn encode_jobs(
+        &self,
+        jobs: impl IntoIterator<Item: Serialize>,
+    ) -> Result<Vec<Bytes>> {
+        self.check()?;
+        let mut documents = Vec::new();
+        for args in jobs {
+            let document = encode_new_job(&args)?;
+            if document.len() > self.job_bytes_max() {
+                let message = format!(
+                    "the job has {} bytes, expected at most {}; store large data elsewhere, and \
+                     pass its key",
+                    document.len(),
+                    self.job_bytes_max()
+                );
+                return Err(CodecError::new(message).into());
+            }
+            documents.push(document);
+        }
+        Ok(documents)
+    }
+
+    pub(super) async fn put(&self, target: JobTarget, documents: Vec<Bytes>) -> Result<()> {
+        let count = documents.len();
+        let txn = self.add_creates(self.zk.retrying().txn(), target, documents);
+        self.ready.commit_when_items_fit(txn, count).await
+    }
+
+    pub(super) async fn put_in_txn(&self, txn: Txn, documents: Vec<Bytes>) -> Result<Txn> {
+        let zk = self.zk.retrying();
+        zk.ensure(self.path_of(JobDirectory::Ready)).await?;
+        // An empty transaction sends no request, so this only waits.
+        self.ready
+            .commit_when_items_fit(zk.txn(), documents.len())
+            .await?;
+        Ok(self.add_creates(txn, JobTarget::Ready, documents))
+    }
+
+    fn add_creates(&self, txn: Txn, target: JobTarget, documents: Vec<Bytes>) -> Txn {
+        let creates = documents
+            .into_iter()
+            .map(|data| self.create_job(target, data));
+        creates.fold(txn, Txn::op)
+    }
+}
+
+/// Reads the ensemble's clock. This costs one write.
+pub(super) async fn read_clock(zk: &Handle) -> Result<SystemTime> {
+    Ok(from_unix_ms(zk.read_clock_ms().await?))
+}

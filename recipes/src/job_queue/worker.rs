@@ -1,0 +1,336 @@
+//! Runs a handler for the jobs of a queue.
+//!
+//! ```text
+//!  wait for free slots ─► claim a batch ─► record its begin ─► start the handlers ─┐
+//!           ▲──────────────────────────────────────────────────────────────────────┘
+//! ```
+//!
+//! Each job takes a *slot*: a task that waits for the handler's task, and records its result. The
+//! slots run beside the session, so a handler that blocks its thread still gets its timeout.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{join_all, try_join3};
+use serde::de::DeserializeOwned;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, debug, info_span, warn};
+use zk_client::{CodecError, Outcome};
+
+use super::claimed_job::{ClaimedJob, FailureOutcome};
+use super::document::JobDocument;
+use super::slowdown::LastSuccess;
+use super::store::JobStore;
+use super::{Job, mover, renewal};
+use crate::error::{Error, Result};
+use crate::job::metrics::record_attempt;
+use crate::job::{AttemptEnd, HandlerTask, JobError, RetryAdvice, Shutdown, call_application};
+use crate::layout::JobDirectory;
+use crate::queue::claim_source::{ClaimSource, ClaimedNode};
+use crate::queue::consumer::{Consumer, on_task_failure};
+use crate::support::attempts::{RetryExt, TaskBackoff};
+use crate::support::clock::now;
+
+const NOT_BEGUN: &str = "cannot begin the job; trying again after a pause";
+const NOT_RECORDED: &str = "cannot record the result of the job, so its attempt counts as failed";
+
+/// Runs jobs until `signal` completes, or until the client is closed.
+pub(super) async fn run<T: DeserializeOwned, F>(
+    store: &Arc<JobStore>,
+    signal: impl Future,
+    handler: impl FnMut(Job<T>) -> F,
+) -> Result<()>
+where
+    F: Future<Output = Result<(), JobError>> + Send + 'static,
+{
+    store.check()?;
+    let shutdown = Shutdown {
+        token: CancellationToken::new(),
+        grace: store.options.shutdown_grace,
+    };
+    let deadline = async {
+        signal.await;
+        shutdown.token.cancel();
+        shutdown.wait_for_deadline().await;
+    };
+    let maintenance = try_join3(
+        mover::move_due_jobs(store),
+        renewal::renew_when_due(store),
+        store.export_stats(),
+    );
+    tokio::select! {
+        biased;
+        () = deadline => {
+            warn!(path = store.path, "stopping before the servers have recorded all results");
+            Ok(())
+        }
+        result = run_jobs(store, &shutdown, handler) => result,
+        Some(Err(error)) = shutdown.token.run_until_cancelled(maintenance.boxed()) => Err(error),
+    }
+}
+
+/// Claims jobs until the shutdown, and then waits for the running ones.
+async fn run_jobs<T: DeserializeOwned, F>(
+    store: &Arc<JobStore>,
+    shutdown: &Shutdown,
+    mut handler: impl FnMut(Job<T>) -> F,
+) -> Result<()>
+where
+    F: Future<Output = Result<(), JobError>> + Send + 'static,
+{
+    let start = Worker::start(store, shutdown).boxed();
+    let Some(worker) = shutdown.token.run_until_cancelled(start).await else {
+        return Ok(());
+    };
+    let mut worker = worker?;
+    while let Some(claimed) = shutdown
+        .token
+        .run_until_cancelled(worker.claim_jobs().boxed())
+        .await
+    {
+        let runnable = claimed?
+            .into_iter()
+            .filter_map(|node| worker.decode_job(node));
+        let runnable = runnable.collect();
+        // A shutdown does not interrupt this write. Its jobs would look like those of a crash.
+        for (job, args) in begin_jobs(store, runnable).await {
+            worker.start_job(job, args, &mut handler);
+        }
+    }
+    worker.wait_for_jobs().await
+}
+
+struct Worker {
+    store: Arc<JobStore>,
+    shutdown: Shutdown,
+    consumer: Consumer<ClaimSource<ClaimedNode>>,
+    slots: JoinSet<()>,
+    last_success: Arc<LastSuccess>,
+}
+
+impl Worker {
+    /// Waits until the directories exist, and this client may record that a job is done.
+    async fn start(store: &Arc<JobStore>, shutdown: &Shutdown) -> Result<Self> {
+        let zk = store.zk.until_answered();
+        let prepare = || async {
+            store.create_directories(&zk).await?;
+            Ok(zk.set(store.path_of(JobDirectory::Done), "").await?)
+        };
+        let mut backoff = TaskBackoff::new(&zk, &store.path);
+        let done = loop {
+            match prepare().await {
+                Ok(done) => break done,
+                Err(error) => backoff.pause(error).await?,
+            }
+        };
+        let source = ClaimSource {
+            queue: Arc::clone(&store.ready),
+            needs_marker: false,
+            convert: Arc::new(Some),
+        };
+        Ok(Self {
+            store: Arc::clone(store),
+            shutdown: shutdown.clone(),
+            consumer: Consumer::new(&store.ready, source),
+            slots: JoinSet::new(),
+            last_success: Arc::new(LastSuccess::new(&done)),
+        })
+    }
+
+    /// Waits for a free slot, and claims at most one job for each. Cancel safe.
+    async fn claim_jobs(&mut self) -> Result<Vec<ClaimedNode>> {
+        let concurrency = self.store.options.concurrency;
+        loop {
+            if self.slots.len() >= concurrency {
+                self.join_next_slot().await?;
+            }
+            while let Some(ended) = self.slots.try_join_next() {
+                ended.map_err(on_task_failure)?;
+            }
+            match self
+                .consumer
+                .next_batch(concurrency - self.slots.len())
+                .await
+            {
+                Ok(claimed) => return Ok(claimed),
+                Err(error) => self.consumer.pause_after(error).await?,
+            }
+        }
+    }
+
+    /// Returns a job that can run, with its arguments. A slot takes care of any other job.
+    fn decode_job<T: DeserializeOwned>(&mut self, claimed: ClaimedNode) -> Option<(ClaimedJob, T)> {
+        let data = claimed.node.data.clone();
+        let document = JobDocument::parse(&data);
+        let failures = document.as_ref().map_or(0, |document| document.attempts);
+        let job = ClaimedJob::new(&self.store, claimed, failures);
+        if job.has_begun() {
+            self.spawn_slot(record_crash(job, Arc::clone(&self.store)));
+            return None;
+        }
+        match document.and_then(|document| decode_args(&document)) {
+            Ok(args) => Some((job, args)),
+            Err(error) => {
+                self.spawn_slot(skip_undecodable(job, error));
+                None
+            }
+        }
+    }
+
+    fn start_job<T, F>(&mut self, job: ClaimedJob, args: T, handler: &mut impl FnMut(Job<T>) -> F)
+    where
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        let attempt = job.failures.saturating_add(1);
+        let span = info_span!(
+            target: "zk_recipes", "job",
+            zk.path = job.path(), zk.token = %job.term().token(), attempt,
+        );
+        if let Some(timeout) = self.store.options.timeout {
+            job.term().set_time_limit(now() + timeout);
+        }
+        let term = job.term().observe();
+        let call = || {
+            handler(Job {
+                term,
+                args,
+                attempt,
+            })
+        };
+        let task = span.in_scope(|| HandlerTask::spawn(job.term(), call));
+        let slot = JobSlot {
+            store: Arc::clone(&self.store),
+            shutdown: self.shutdown.clone(),
+            last_success: Arc::clone(&self.last_success),
+        };
+        self.spawn_slot(slot.run(job, task).instrument(span));
+    }
+
+    fn spawn_slot(&mut self, slot: impl Future<Output = ()> + Send + 'static) {
+        self.slots.spawn_on(slot, self.store.zk.session_runtime());
+    }
+
+    async fn join_next_slot(&mut self) -> Result<()> {
+        let ended = self.slots.join_next().await.transpose();
+        ended.map(drop).map_err(on_task_failure)
+    }
+
+    async fn wait_for_jobs(mut self) -> Result<()> {
+        while !self.slots.is_empty() {
+            self.join_next_slot().await?;
+        }
+        Ok(())
+    }
+}
+
+/// A panic in the application's `Deserialize` must not end the worker.
+fn decode_args<T: DeserializeOwned>(document: &JobDocument<'_>) -> Result<T, CodecError> {
+    let decoded = call_application(|| serde_json::from_str(document.args.get()));
+    let decoded = decoded.map_err(|panic| CodecError::new(panic.to_string()))?;
+    decoded.map_err(CodecError::new)
+}
+
+/// Returns the jobs whose begin is recorded, and releases the others.
+async fn begin_jobs<T>(store: &JobStore, jobs: Vec<(ClaimedJob, T)>) -> Vec<(ClaimedJob, T)> {
+    let batches = store.split_into_batches(jobs, |(job, _)| job.data());
+    let begun = join_all(batches.into_iter().map(begin_batch)).await;
+    begun.into_iter().flatten().collect()
+}
+
+async fn begin_batch<T>(mut batch: Vec<(ClaimedJob, T)>) -> Vec<(ClaimedJob, T)> {
+    loop {
+        let mut jobs: Vec<_> = batch.iter_mut().map(|(job, _)| job).collect();
+        let Err(error) = ClaimedJob::begin_all(&mut jobs).boxed().await else {
+            return batch;
+        };
+        // One job that this worker may not write, or that is gone, must not stop the others.
+        let refused_index = match &error {
+            Error::Client(cause) if cause.outcome() == Outcome::NotApplied => cause.txn_index(),
+            _ => None,
+        };
+        let refused = match refused_index {
+            Some(index) if index < batch.len() => index..index + 1,
+            _ => 0..batch.len(),
+        };
+        for (job, _) in batch.drain(refused) {
+            job.on_write_error(&error, NOT_BEGUN);
+        }
+    }
+}
+
+async fn record_crash(job: ClaimedJob, store: Arc<JobStore>) {
+    match job.fail_after_crash().await {
+        Ok(FailureOutcome::Retry) => {}
+        Ok(FailureOutcome::Dead) => record_attempt(&store.path, "dead", Duration::ZERO),
+        Err(error) => job.on_write_error(&error, "cannot move the job; trying again after a pause"),
+    }
+}
+
+async fn skip_undecodable(job: ClaimedJob, cause: CodecError) {
+    if let Err(error) = job.skip_undecodable(&cause).await {
+        job.on_write_error(
+            &error,
+            &format!("cannot decode the job ({cause}), or move it"),
+        );
+    }
+}
+
+/// The context in which one attempt runs.
+struct JobSlot {
+    store: Arc<JobStore>,
+    shutdown: Shutdown,
+    last_success: Arc<LastSuccess>,
+}
+
+impl JobSlot {
+    async fn run(self, job: ClaimedJob, task: HandlerTask) {
+        let started_at = now();
+        let end = task.wait_for_end(job.term(), &self.shutdown).await;
+        let duration = now() - started_at;
+        let result = self.record_end(&job, end).await.unwrap_or_else(|error| {
+            job.on_write_error(&error, NOT_RECORDED);
+            "lost"
+        });
+        record_attempt(&self.store.path, result, duration);
+        drop(job);
+        if matches!(result, "failed" | "dead") {
+            self.shutdown
+                .token
+                .run_until_cancelled(self.pause_after_failure())
+                .await;
+        }
+    }
+
+    /// Returns the label of the attempt in the metrics.
+    async fn record_end(&self, job: &ClaimedJob, end: AttemptEnd) -> Result<&'static str> {
+        match end {
+            AttemptEnd::Done => {
+                if let Some(done) = job.finish().await? {
+                    self.last_success.record(&done);
+                }
+                Ok("done")
+            }
+            AttemptEnd::Failed(error) => match error.advice {
+                RetryAdvice::Snooze(delay) => job.postpone(delay).await.map(|()| "snoozed"),
+                _ => Ok(match job.fail(&error).await? {
+                    FailureOutcome::Retry => "failed",
+                    FailureOutcome::Dead => "dead",
+                }),
+            },
+            AttemptEnd::Interrupted => job.postpone(Duration::ZERO).await.map(|()| "interrupted"),
+            AttemptEnd::Lost(lost) => Err(lost.into()),
+        }
+    }
+
+    async fn pause_after_failure(&self) {
+        match self.last_success.read_pause(&self.store).await {
+            Ok(Duration::ZERO) => {}
+            Ok(pause) => sleep(pause).await,
+            // The next claim meets the same error, and reports it.
+            Err(error) => debug!(%error, "cannot compare this worker with the others"),
+        }
+    }
+}

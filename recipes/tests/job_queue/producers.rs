@@ -1,0 +1,111 @@
+//! The ways to add a job, and what a move keeps of it.
+
+use std::time::SystemTime;
+
+use zk_client::{Acl, Id, Perms};
+
+use super::*;
+use crate::common::{run_until_blocked, start_with_client};
+
+#[tokio::test]
+async fn the_stats_show_each_state_and_the_age_of_the_first_ready_job() {
+    let (_server, zk) = start_with_client().await;
+    let jobs = open_jobs(&zk, JobQueueOptions::default().concurrency(1));
+    assert_eq!(
+        jobs.stats().await,
+        Ok(zk_recipes::job_queue::JobStats::default())
+    );
+    assert_eq!(jobs.list(JobState::Ready, 1).await, Ok(Vec::new()));
+    jobs.put_after(LONG_DELAY, &1).await.unwrap();
+    jobs.put_at(SystemTime::now() + 2 * LONG_DELAY, &2)
+        .await
+        .unwrap();
+    jobs.put(&3).await.unwrap();
+    let mut worker = TestWorker::start(&jobs);
+    let _running = worker.next_attempt().await;
+    assert_eq!(jobs.stats().await.unwrap().oldest_ready_age, None);
+
+    let before = SystemTime::now();
+    jobs.put_all(&[4, 5, 6]).await.unwrap();
+    let age = jobs.stats().await.unwrap().oldest_ready_age.unwrap();
+    assert!(age <= before.elapsed().unwrap() + Duration::from_millis(1));
+    assert_eq!(read_counts(&jobs).await, [3, 1, 2, 0]);
+    for (state, expected) in [
+        (JobState::Ready, &["4", "5"][..]),
+        (JobState::Running, &["3"]),
+        (JobState::Delayed, &["1", "2"]),
+    ] {
+        let records = jobs.list(state, 2).await.unwrap();
+        assert!(
+            records.iter().map(|record| &record.args).eq(expected),
+            "{state}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn jobs_in_a_transaction_exist_exactly_if_it_is_applied() {
+    let (_server, zk) = start_with_client().await;
+    let jobs = open_jobs(&zk, JobQueueOptions::default());
+    for is_applied in [true, false] {
+        let txn = zk.txn().create("/once", "");
+        let txn = jobs.put_in_txn(txn, &[1, 2]).await.unwrap();
+        assert_eq!(txn.await.is_ok(), is_applied);
+        assert_eq!(read_counts(&jobs).await, [2, 0, 0, 0]);
+    }
+}
+
+#[tokio::test]
+async fn producers_wait_while_the_ready_and_the_delayed_jobs_fill_the_queue() {
+    let (_server, zk) = start_with_client().await;
+    let jobs = open_jobs(&zk, JobQueueOptions::default().max_jobs(2));
+    jobs.put_after(LONG_DELAY, &1).await.unwrap();
+    jobs.put(&2).await.unwrap();
+    assert!(run_until_blocked(&zk, jobs.put(&3)).await.is_none());
+    assert!(
+        run_until_blocked(&zk, jobs.put_in_txn(zk.txn(), &[3]))
+            .await
+            .is_none()
+    );
+    let mut worker = TestWorker::start(&jobs);
+    let finish = async { worker.next_attempt().await.finish() };
+    or_timeout(async { tokio::join!(jobs.put(&3), finish).0 })
+        .await
+        .unwrap();
+}
+
+#[tokio::test]
+async fn each_move_keeps_the_arguments_the_unknown_fields_and_the_acl() {
+    const FOREIGN: &str = r#"{"trace": 1.10, "args":  7"#;
+    let (_server, zk) = start_with_client().await;
+    let acl = vec![Acl::new(Perms::ALL, Id::new("ip", "127.0.0.1"))];
+    zk.ensure("/jobs/ready").await.unwrap();
+    let create = zk.create("/jobs/ready/qn-", format!("{FOREIGN}}}"));
+    create.sequential().acl(acl.clone()).await.unwrap();
+
+    let jobs = open_jobs(&zk, quick_retries().max_attempts(2));
+    let mut worker = TestWorker::start(&jobs);
+    worker
+        .next_attempt()
+        .await
+        .fail(JobError::snooze(Duration::ZERO));
+    worker.next_attempt().await.fail("once");
+    worker.next_attempt().await.fail("twice");
+    wait_for_counts(&jobs, [0, 0, 0, 1]).await;
+    worker.stop().await;
+    let dead = read_only_job(&jobs, JobState::Dead).await;
+    jobs.retry_dead(&dead.name).await.unwrap();
+
+    let path = format!(
+        "/jobs/ready/{}",
+        read_only_job(&jobs, JobState::Ready).await.name
+    );
+    assert!(
+        zk.get(&path)
+            .await
+            .unwrap()
+            .data
+            .starts_with(FOREIGN.as_bytes())
+    );
+    assert_eq!(zk.get_acl(&path).await.unwrap().0, acl);
+}
