@@ -13,7 +13,7 @@ const GROUPS: [(&str, &str); 3] = [
     ),
     (
         "Recipes",
-        "lock rwlock semaphore elect cron barrier queue counter config group discover task",
+        "lock rwlock semaphore elect cron barrier jobs queue counter config group discover task",
     ),
     (
         "Operating",

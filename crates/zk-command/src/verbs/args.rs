@@ -5,6 +5,7 @@
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
 use super::config::ReconfigArgs;
+use super::jobs::JobsVerb;
 use super::node::{CreateArgs, SetArgs};
 use super::quota::QuotaLimitArgs;
 use super::recipes::{ConfigVerb, GroupVerb, QueueVerb, TaskVerb};
@@ -158,6 +159,9 @@ pub(crate) enum Verb {
     /// Join a group, or print its members
     #[command(subcommand)]
     Group(GroupVerb),
+    /// Add jobs to a job queue, print them, or retry and delete dead letters
+    #[command(subcommand)]
+    Jobs(JobsVerb),
     /// Print the quotas of a znode and how much of them is used
     Listquota {
         /// The znode

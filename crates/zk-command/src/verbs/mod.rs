@@ -3,6 +3,7 @@
 mod args;
 mod config;
 pub(crate) mod dump;
+mod jobs;
 mod node;
 mod quota;
 mod recipes;
@@ -105,6 +106,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             })?)
         }
         Verb::Group(verb) => recipes::run_group_verb(session, out, verb).await,
+        Verb::Jobs(verb) => jobs::run_jobs_verb(session, out, verb).await,
         Verb::Listquota { path } => quota::list(session, out, &path).await,
         Verb::Ls {
             recursive: true,

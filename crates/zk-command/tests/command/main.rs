@@ -8,6 +8,7 @@ mod doctor;
 mod dump;
 mod file_tools;
 mod inspect;
+mod jobs;
 mod lost_data;
 mod quarantine;
 mod recipes;
