@@ -1,11 +1,13 @@
 //! The web console shows a live ensemble in a browser.
 
 use std::path::Path;
+use std::time::Duration;
 
 use serde_json::json;
-use zk_client::{Client, Parents};
+use tokio::sync::Notify;
+use zk_client::Client;
 use zk_proto::quorum::ServerState;
-use zk_recipes::{ConfigStore, Group, LeaderLatch, LockOptions, Mutex, Queue};
+use zk_recipes::{ConfigStore, Group, JobError, JobQueue, LeaderLatch, LockOptions, Mutex, Queue};
 use zk_server::config::FourLetterWords;
 use zk_server::{Config, RunningServer, Server, local_ensemble};
 use zk_tests::reserve_address;
@@ -29,6 +31,25 @@ async fn start_ensemble(dir: &Path, whitelist: &str) -> Vec<RunningServer> {
         server.wait_until(|status| status.is_serving).await.unwrap();
     }
     servers
+}
+
+/// Leaves two dead letters, a delayed job and a ready one. No worker remains.
+async fn fill_job_queue(zk: &Client) {
+    let queue = JobQueue::new(zk, "/app/webhooks");
+    let job = |order: u32| json!({ "order": order, "url": "https://shop.example/hooks/paid" });
+    for order in [17, 18] {
+        queue.put(&job(order)).await.unwrap();
+        let has_begun = Notify::new();
+        let fail = |_| {
+            has_begun.notify_one();
+            let error = "shop.example has answered with status 410: <h1>This shop is closed</h1>";
+            async move { Err(JobError::permanent(error)) }
+        };
+        queue.run(has_begun.notified(), fail).await.unwrap();
+    }
+    let hour = Duration::from_secs(3600);
+    queue.put_after(hour, &job(19)).await.unwrap();
+    queue.put(&job(20)).await.unwrap();
 }
 
 /// `CONSOLE_SCREENSHOTS` names a directory for screenshots.
@@ -64,8 +85,7 @@ async fn a_browser_shows_every_view_and_follows_the_leader() {
     for job in ["resize 1", "resize 2", "resize 3"] {
         queue.put(job).await.unwrap();
     }
-    let dead = zk.create("/app/jobs-dead/queue-0000000000", "a broken job");
-    dead.parents(Parents::Persistent).await.unwrap();
+    fill_job_queue(&zk).await;
     let config = ConfigStore::new(&zk, "/app/config");
     for rate in [50, 100] {
         config

@@ -196,13 +196,11 @@ def visit_views(tour):
     tour.post("create", path="/mail", data="")
     tour.post("create", path="/mail/queue-0000000000", data="")
     tour.click("Recipes")
-    tour.wait_for("host-1 leads · 1 standing by", "reporter-1 holds it · 1 waiting", "3 items · 1 dead letter", "2 members", "2 revisions")
+    tour.wait_for("host-1 leads · 1 standing by", "reporter-1 holds it · 1 waiting", "3 items", "2 members", "2 revisions")
     tour.tab_to("/app/lock")
     tour.wait_for("reporter-2", "waits")
     tour.wait_for_refreshes("recipe?path=%2Fapp%2Flock")
     tour.wait_for_focus("/app/lock")
-    tour.click("/app/jobs")
-    tour.wait_for("Consumers could not handle these dead letters.", "a broken job")
     # A queue that was empty shows its next item.
     tour.wait_for("1 item", "LeaderSelector")
     tour.post("delete", path="/mail/queue-0000000000", version=0)
@@ -211,6 +209,7 @@ def visit_views(tour):
     tour.post("create", path="/mail/queue-0000000001", data="")
     tour.wait_for("1 item")
     act_on_recipes(tour)
+    act_on_job_queue(tour)
 
     tour.click("Sessions")
     tour.wait_for("Timeout", "127.0.0.1")
@@ -224,23 +223,36 @@ def visit_views(tour):
     set_quota(tour)
 
 
-def act_on_recipes(tour):
-    """Asks a holder to release, requeues a dead letter, and compares and rolls back a configuration."""
-    def confirm(button, question):
-        tour.click(button)
-        tour.wait_for(*question)
-        tour.browser.find_element(By.CSS_SELECTOR, "dialog .main").click()
+def confirm(tour, button, question):
+    tour.click(button)
+    tour.wait_for(*question)
+    tour.browser.find_element(By.CSS_SELECTOR, "dialog .main").click()
 
-    confirm("Ask to release", ["Ask reporter-1 to release?"])
+
+def act_on_job_queue(tour):
+    """Reads the error of two dead letters, retries the first, and deletes the second."""
+    tour.wait_for("1 ready · 0 running · 1 delayed · 2 dead · the oldest ready job arrived")
+    assert "/app/webhooks/" not in tour.text()
+    tour.click("/app/webhooks")
+    tour.wait_for("Dead letters", "Ready jobs", "Delayed jobs", '"order":17', "status 410: <h1>This shop is closed</h1>")
+    tour.keep("jobs")
+    confirm(tour, "Retry", ["gets all its attempts again."])
+    tour.wait_for("2 ready · 0 running · 1 delayed · 1 dead")
+    confirm(tour, "Delete", ["/app/webhooks/dead/", "This cannot be undone."])
+    tour.wait_for("2 ready · 0 running · 1 delayed · 0 dead", '"order":17')
+    assert '"order":18' not in tour.text()
+
+
+def act_on_recipes(tour):
+    """Asks a holder to release, and compares and rolls back a configuration."""
+    confirm(tour, "Ask to release", ["Ask reporter-1 to release?"])
     tour.wait_for("holds it, was asked to release")
-    confirm("Requeue", ["to the end of its queue?"])
-    tour.wait_for("4 items")
     tour.click("/app/config")
     tour.click("Compare")
     tour.wait_for('-   "rate": 50', '+   "rate": 100', '    "id": 18446744073709551615')
     tour.keep("compare")
     tour.click("Close")
-    confirm("Roll back", ["Publish revision 0", '+   "rate": 50'])
+    confirm(tour, "Roll back", ["Publish revision 0", '+   "rate": 50'])
     tour.wait_for("3 revisions", "revision 2, current")
 
 

@@ -37,6 +37,15 @@ impl From<Error> for ApiError {
     }
 }
 
+impl From<zk_recipes::Error> for ApiError {
+    fn from(error: zk_recipes::Error) -> Self {
+        match error {
+            zk_recipes::Error::Client(error) => error.into(),
+            error => Self(StatusCode::BAD_REQUEST, error.to_string()),
+        }
+    }
+}
+
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         (self.0, Json(json!({ "error": self.1 }))).into_response()

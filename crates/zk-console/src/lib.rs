@@ -19,6 +19,7 @@ mod children;
 mod clients;
 mod count;
 mod error;
+mod job_queues;
 mod members;
 mod page;
 mod quotas;
@@ -135,7 +136,7 @@ pub fn router(server: Arc<dyn HostServer>, limit: impl FnOnce(Router) -> Router)
         .route("/set_acl", post(acl::set))
         .route("/set_quota", post(quotas::set))
         .route("/revoke", post(recipe_actions::revoke))
-        .route("/requeue", post(recipe_actions::requeue))
+        .route("/retry_job", post(recipe_actions::retry_job))
         .route("/rollback", post(recipe_actions::rollback))
         .route_layer(from_fn(access::reject_if_read_only))
         .route("/node", get(tree::get_node))

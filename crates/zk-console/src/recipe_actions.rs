@@ -4,14 +4,13 @@ use axum::Json;
 use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::Value;
-use zk_proto::path::{join, split};
-use zk_recipes::__private::REVOKE_REQUEST;
-use zk_recipes::ConfigStore;
+use zk_proto::path::join;
+use zk_recipes::__private::{JobDirectory, REVOKE_REQUEST};
+use zk_recipes::{ConfigStore, JobQueue};
 
 use crate::acl::read_acl_to_copy;
 use crate::browser_sessions::UserHandle;
 use crate::error::{ApiError, Result};
-use crate::recipes::QUEUE_FORMATS;
 use crate::tree::PathQuery;
 
 /// A rollback lists the history, in which a store keeps 100 revisions.
@@ -24,32 +23,26 @@ pub(crate) async fn revoke(zk: UserHandle, Json(holder): Json<PathQuery>) -> Res
 }
 
 #[derive(Deserialize)]
-pub(crate) struct RequeueRequest {
-    /// The dead letter, and the version that the user has seen.
+pub(crate) struct RetryJobRequest {
+    /// The job queue.
     path: String,
-    version: i32,
-    items_path: String,
+    /// The dead letter.
+    name: String,
 }
 
-/// Moves a dead letter to the end of its queue, in one transaction. It keeps its priority and its
-/// ACL, and the count of its deliveries begins again.
-pub(crate) async fn requeue(
+/// Makes a dead letter ready again, with all its attempts.
+pub(crate) async fn retry_job(
     zk: UserHandle,
-    Json(letter): Json<RequeueRequest>,
+    Json(RetryJobRequest { path, name }): Json<RetryJobRequest>,
 ) -> Result<Json<Value>> {
-    let name = split(&letter.path).map_or("", |(_, name)| name);
-    let mut formats = QUEUE_FORMATS.into_iter();
-    let Some(prefix) = formats.find_map(|format| format.prefix(format.parse(name)?.rank)) else {
-        let text = format!("{} does not have the name of an item.", letter.path);
-        return Err(ApiError(StatusCode::BAD_REQUEST, text));
-    };
-    let data = zk.get(&letter.path).await?.data;
-    let zk = zk.with_acl(read_acl_to_copy(&zk, &letter.path).await?);
-    // The servers delete an empty queue that is a container.
-    zk.ensure(&letter.items_path).await?;
-    let item = zk.create(join(&letter.items_path, &prefix), data);
-    let removal = zk.delete(letter.path).version(letter.version);
-    zk.txn().op(removal).op(item.sequential()).await?;
+    let dead_letter = join(&join(&path, JobDirectory::Dead.name()), &name);
+    // The move would leave out the ACL's hidden users, and these may be the workers.
+    read_acl_to_copy(&zk, &dead_letter).await?;
+    let is_retried = JobQueue::<Value>::new(&*zk, path).retry_dead(&name).await?;
+    if !is_retried {
+        let text = format!("Another client has already retried or deleted {dead_letter}.");
+        return Err(ApiError(StatusCode::NOT_FOUND, text));
+    }
     Ok(Json(Value::Null))
 }
 
@@ -76,9 +69,7 @@ pub(crate) async fn rollback(
     }
     // The revision is a copy of the value, so it needs the same protection.
     let zk = zk.with_acl(read_acl_to_copy(&zk, &path).await?);
-    match ConfigStore::<Value>::new(&zk, path).rollback(number).await {
-        Ok(()) => Ok(Json(Value::Null)),
-        Err(zk_recipes::Error::Client(error)) => Err(error.into()),
-        Err(error) => Err(ApiError(StatusCode::BAD_REQUEST, error.to_string())),
-    }
+    let store = ConfigStore::<Value>::new(&zk, path);
+    store.rollback(number).await?;
+    Ok(Json(Value::Null))
 }

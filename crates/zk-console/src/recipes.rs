@@ -19,6 +19,7 @@ use crate::browser_sessions::UserHandle;
 use crate::children::{ChildList, or_empty};
 use crate::count::ItemCount;
 use crate::error;
+use crate::job_queues::{JobQueueReport, is_job_directory, is_job_queue, read_job_queue};
 use crate::tree::PathQuery;
 use crate::walk::ChunkedWalk;
 
@@ -29,23 +30,21 @@ const NAMES_PER_CHUNK_MAX: usize = 20_000;
 /// The number of participants, items or revisions that are shown for each recipe.
 const ENTRIES_SHOWN_MAX: usize = 50;
 /// The number of znodes that are read at once. Each can have 1 MiB.
-const READS_IN_FLIGHT_MAX: usize = 4;
+pub(crate) const READS_IN_FLIGHT_MAX: usize = 4;
 /// The number of data bytes that are shown for each znode.
 const PREVIEW_BYTES: usize = 120;
 /// A longer status of a scheduled job is not shown. The recipe writes at most a few kilobytes.
 const CRON_STATUS_BYTES_MAX: usize = 16 * 1024;
 
-pub(crate) const QUEUE_FORMATS: [QueueFormat; 3] = [
+const QUEUE_FORMATS: [QueueFormat; 3] = [
     QueueFormat::Curator,
     QueueFormat::Simple,
     QueueFormat::Kazoo,
 ];
-/// The suffixes of the directories that a queue creates next to its own directory.
-const QUEUE_SIBLING_SUFFIXES: [&str; 2] = ["-claims", DEAD_LETTER_SUFFIX];
-const DEAD_LETTER_SUFFIX: &str = "-dead";
-/// The children that replace these directories if the ACLs allow nothing next to the queue.
+/// The suffix of the directory that a queue creates next to its own directory, for its claims.
+const CLAIMS_SUFFIX: &str = "-claims";
+/// The child that replaces this directory if the ACLs allow nothing next to the queue.
 const INNER_CLAIMS: &str = ".zk-claims";
-const INNER_DEAD: &str = ".zk-dead";
 /// The names of the znodes that clients and recipes keep for themselves begin with this text.
 const RESERVED_PREFIX: &str = ".zk-";
 /// The names of configuration revisions begin with this text.
@@ -72,14 +71,8 @@ enum RecipeState {
         claimed: ItemCount,
         /// The next items. An item on which a consumer works has the session of this consumer.
         next: Vec<RecipeNode>,
-        /// The number of dead items.
-        dead: ItemCount,
-        /// The first dead items, and the path of their directory.
-        dead_items: Vec<RecipeNode>,
-        dead_path: String,
-        /// The directory of the items.
-        items_path: String,
     },
+    JobQueue(JobQueueReport),
     CronJob {
         /// `None` if the data is no status, as before the first election.
         status: Option<CronStatus>,
@@ -142,17 +135,10 @@ pub(crate) async fn find_recipes(
         && let Some((path, children)) = walk.next(usize::MAX, |_| true).await?
     {
         seen += children.total;
-        let recipe = match path.strip_suffix(DEAD_LETTER_SUFFIX) {
-            Some(_) if path.ends_with(INNER_DEAD) => continue,
-            Some(queue) => find_empty_queue(&zk, queue).await,
-            None => detect_recipe(&zk, &path, children).await,
-        };
-        match recipe {
+        match detect_recipe(&zk, &path, children).await {
             Ok(recipe) => found.extend(recipe),
-            // The user may not read the recipe, or the name only looks like a part of one. For
-            // example, `/app/-dead` belongs to no queue, because `/app/` is not a valid path.
-            Err(error) if matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::InvalidPath(_)) => {
-            }
+            // The user may not read the recipe.
+            Err(error) if error.kind() == ErrorKind::NoAuth => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -162,15 +148,6 @@ pub(crate) async fn find_recipes(
         "cursor": walk.cursor(),
         "work_ms": began.elapsed().as_secs_f64() * 1000.0,
     })))
-}
-
-/// Finds a queue without items by its dead items. A walk does not return the queue's own directory,
-/// because this directory is empty.
-async fn find_empty_queue(zk: &UserHandle, path: &str) -> Result<Option<RecipeReport>> {
-    match child_names(zk, path).await? {
-        children if children.total == 0 => detect_recipe(zk, path, children).await,
-        _ => Ok(None),
-    }
 }
 
 /// Returns the state of the recipe at a path, or null if its znode is empty or deleted.
@@ -198,14 +175,13 @@ async fn detect_recipe(
         let items = join(path, "entries");
         let children = child_names(zk, &items).await?;
         Some(read_queue(zk, path, &items, &children).await?)
+    } else if is_job_queue(zk, path, names).await? {
+        Some(RecipeState::JobQueue(read_job_queue(zk, path).await?))
     } else if has(CRON_ELECTION) {
         Some(read_cron_job(zk, path).await?)
     } else if has("history") {
         read_configuration(zk, path, has("staged")).await?
-    } else if detect_queue_format(names).is_some()
-        || has(INNER_DEAD)
-        || (names.is_empty() && has_dead_letters(zk, path).await?)
-    {
+    } else if detect_queue_format(names).is_some() {
         Some(read_queue(zk, path, path, &children).await?)
     } else {
         let (mut names, omitted) = (children.names, children.omitted);
@@ -239,11 +215,8 @@ async fn is_part_of_other_recipe(zk: &UserHandle, path: &str, names: &[String]) 
         "taken" => "entries",
         CRON_ELECTION => return Ok(true),
         "history" => return Ok(names.iter().any(|name| name.starts_with(REVISION_PREFIX))),
-        _ => {
-            return Ok(QUEUE_SIBLING_SUFFIXES
-                .iter()
-                .any(|suffix| name.ends_with(suffix)));
-        }
+        _ if name.ends_with(CLAIMS_SUFFIX) => return Ok(true),
+        _ => return is_job_directory(zk, parent, name).await,
     };
     Ok(zk.exists(join(parent, sibling)).await?.is_some())
 }
@@ -260,11 +233,6 @@ async fn child_names(zk: &UserHandle, path: &str) -> Result<ChildList> {
 /// Returns no names if the znode does not exist or the user may not read it.
 async fn child_names_if_readable(zk: &UserHandle, path: &str) -> Result<ChildList> {
     or_empty(child_names(zk, path).await)
-}
-
-async fn has_dead_letters(zk: &UserHandle, path: &str) -> Result<bool> {
-    let dead = child_names_if_readable(zk, &format!("{path}{DEAD_LETTER_SUFFIX}")).await?;
-    Ok(detect_queue_format(&dead.names).is_some())
 }
 
 fn detect_queue_format(names: &[String]) -> Option<QueueFormat> {
@@ -314,7 +282,7 @@ fn to_recipe_node(name: &str, path: String, node: &Node) -> RecipeNode {
 }
 
 /// Returns the beginning of the data if it is text.
-fn text_preview(data: &[u8]) -> String {
+pub(crate) fn text_preview(data: &[u8]) -> String {
     let text = std::str::from_utf8(data).unwrap_or("");
     let is_text = !text.contains(|c: char| c.is_control() && !c.is_whitespace());
     let end = text.floor_char_boundary(PREVIEW_BYTES);
@@ -387,17 +355,11 @@ async fn read_queue(
     let claims = if names.iter().any(|name| name == INNER_CLAIMS) {
         join(path, INNER_CLAIMS)
     } else if items == path {
-        format!("{path}-claims")
+        format!("{path}{CLAIMS_SUFFIX}")
     } else {
         join(path, "taken")
     };
     let claimed = child_names_if_readable(zk, &claims).await?;
-    let mut dead_path = join(path, INNER_DEAD);
-    let mut dead = child_names_if_readable(zk, &dead_path).await?;
-    if dead.total == 0 && !dead.is_hidden {
-        dead_path = format!("{path}{DEAD_LETTER_SUFFIX}");
-        dead = child_names_if_readable(zk, &dead_path).await?;
-    }
     let mut next = read_recipe_nodes(zk, items, keyed.iter().map(|(_, name)| *name)).await;
     let is_shown = |claim: &&str| next.iter().any(|item| item.name == *claim);
     let shown = claimed.names.iter().map(String::as_str).filter(is_shown);
@@ -410,10 +372,6 @@ async fn read_queue(
         length: keyed.len() + children.omitted,
         claimed: claimed.count(),
         next,
-        dead: dead.count(),
-        dead_items: read_recipe_nodes(zk, &dead_path, dead.names.iter().map(String::as_str)).await,
-        dead_path,
-        items_path: items.to_owned(),
     })
 }
 

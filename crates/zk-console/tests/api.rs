@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -19,7 +20,11 @@ use tower::ServiceExt;
 use zk_client::{Acl, Client, Handle, Id, Perms, Stat};
 use zk_proto::quorum::EnsembleConfig;
 use zk_proto::{ErrorCode, OpCode, ServerId};
-use zk_recipes::{ConfigStore, CronJob, Group, LeaderLatch, Mutex, Queue, Schedule, Semaphore};
+use zk_recipes::job_queue::{JobQueueOptions, JobState};
+use zk_recipes::{
+    ConfigStore, CronJob, Group, Job, JobError, JobQueue, LeaderLatch, Mutex, Queue, Schedule,
+    Semaphore,
+};
 use zk_server::config::FourLetterWords;
 use zk_testkit::{Direction, FaultProxy, TestServer};
 
@@ -432,7 +437,7 @@ async fn recipes_are_found_with_their_state() {
 #[tokio::test]
 async fn a_scheduled_job_is_shown_with_its_last_run() {
     let (zk, mut browser) = start_console().await;
-    let schedule = Schedule::every(std::time::Duration::from_millis(10)).unwrap();
+    let schedule = Schedule::every(Duration::from_millis(10)).unwrap();
     let job = CronJob::new(&zk, "/report", "host-1", schedule);
     let shutdown = zk_client::CancellationToken::new();
     let run_once = job.run(shutdown.clone(), |_| {
@@ -580,11 +585,11 @@ async fn long_names_make_pages_and_chunks_shorter() {
 }
 
 #[tokio::test]
-async fn a_queue_shows_its_consumers_and_its_dead_items() {
+async fn a_queue_shows_its_consumers() {
     let (zk, mut browser) = start_console().await;
     let queue = Queue::new(&zk, "/app/jobs");
     queue.put("resize").await.unwrap();
-    let delivery = queue.deliveries().next().await.unwrap().unwrap();
+    let _delivery = queue.deliveries().next().await.unwrap().unwrap();
     let jobs = browser.get("recipe?path=/app/jobs").await;
     let session = json!(zk.session().id().to_string());
     assert_eq!(
@@ -592,47 +597,136 @@ async fn a_queue_shows_its_consumers_and_its_dead_items() {
         (&json!(1), &session),
         "{jobs}"
     );
-    delivery.ack().await.unwrap();
-    zk.ensure("/app/jobs-dead").await.unwrap();
-    let dead = zk.create("/app/jobs-dead/queue-0000000007", "broken");
-    dead.await.unwrap();
-    // The queue is empty, but somebody must look at its dead items.
-    let found = browser.get("recipes?path=/").await["found"].clone();
-    assert_eq!(found.as_array().unwrap().len(), 1, "{found}");
-    assert_eq!(found[0]["path"], "/app/jobs");
-    assert_eq!(found[0]["dead_items"][0]["name"], "queue-0000000007");
-    assert_eq!(browser.get("recipe?path=/app/jobs").await, found[0]);
 }
 
 #[tokio::test]
-async fn directories_that_only_look_like_recipes_are_skipped() {
+async fn a_queue_shows_only_what_the_user_may_read() {
     let (zk, mut browser) = start_console().await;
     Queue::new(&zk, "/app/mails").put("hello").await.unwrap();
-    // These names end like the directory of a queue's dead items, but no queue can have the rest of
-    // the name.
-    for path in ["/app/-dead", "/app/..-dead"] {
-        zk.create(path, "").await.unwrap();
-        zk.create(format!("{path}/x"), "").await.unwrap();
-    }
-    // Only alice may read this queue. Everybody may read its dead items.
-    zk.add_auth("digest", "alice:secret").await.unwrap();
-    let hers = [Acl::new(Perms::ALL, Id::new("auth", ""))];
-    zk.create("/app/jobs", "").acl(hers.clone()).await.unwrap();
-    zk.create("/app/jobs-dead", "").await.unwrap();
-    let dead = "/app/jobs-dead/queue-0000000007";
-    zk.create(dead, "broken").await.unwrap();
-    // Everybody may read this queue. Only alice may read its dead items.
-    zk.create("/app/mails-dead", "").acl(hers).await.unwrap();
+    let alice = act_as_alice(&zk).await;
+    alice.create("/app/mails-claims", "").await.unwrap();
+    alice.create("/app/jobs", "").await.unwrap();
+    zk.create("/app/jobs/queue-0000000007", "").await.unwrap();
 
     let found = browser.get("recipes?path=/").await["found"].clone();
-    let paths: Vec<_> = found.as_array().unwrap().iter().collect();
-    let paths: Vec<_> = paths.iter().map(|recipe| &recipe["path"]).collect();
-    assert_eq!(paths, ["/app/mails"], "{found}");
-    assert_eq!(
-        (&found[0]["claimed"], &found[0]["dead"]),
-        (&json!(0), &Value::Null)
-    );
+    assert_eq!(found.as_array().unwrap().len(), 1, "{found}");
+    assert_eq!(found[0]["path"], "/app/mails");
+    assert_eq!(found[0]["claimed"], Value::Null);
     browser.assert_forbidden("recipe?path=/app/jobs").await;
+}
+
+/// Adds a job to the queue `/jobs`, and lets it fail permanently. Returns the dead letter's name.
+async fn create_dead_letter(zk: &Handle) -> String {
+    let queue = JobQueue::new(zk, "/jobs");
+    queue.put(&json!({ "image": 17 })).await.unwrap();
+    let has_begun = tokio::sync::Notify::new();
+    let fail = |_| {
+        has_begun.notify_one();
+        async { Err(JobError::permanent("no such image")) }
+    };
+    queue.run(has_begun.notified(), fail).await.unwrap();
+    queue.list(JobState::Dead, 1).await.unwrap().remove(0).name
+}
+
+#[tokio::test]
+async fn a_job_queue_is_one_recipe_with_its_jobs_in_each_state() {
+    const DUE_MS: u64 = 4_000_000_000_000;
+    let (zk, mut browser) = start_console().await;
+    let dead_name = create_dead_letter(&zk).await;
+    let options = JobQueueOptions::default().concurrency(1);
+    let queue = JobQueue::<u32>::with_options(&zk, "/jobs", options.shutdown_grace(Duration::ZERO));
+    let due = UNIX_EPOCH + Duration::from_millis(DUE_MS);
+    queue.put_at(due, &4).await.unwrap();
+    queue.put_all(&[1, 2, 3]).await.unwrap();
+    let (has_begun, mut found) = (tokio::sync::Notify::new(), Value::Null);
+    let hang = |_: Job<u32>| {
+        has_begun.notify_one();
+        std::future::pending()
+    };
+    let look = async {
+        has_begun.notified().await;
+        found = browser.get("recipes?path=/").await["found"].clone();
+    };
+    queue.run(look, hang).await.unwrap();
+
+    assert_eq!(found.as_array().unwrap().len(), 1, "{found}");
+    let jobs = &found[0];
+    assert_eq!(jobs["path"], "/jobs");
+    assert_eq!(jobs["kind"], "job_queue");
+    for (state, count, first_args) in [
+        ("ready", 2, "2"),
+        ("running", 1, "1"),
+        ("delayed", 1, "4"),
+        ("dead", 1, r#"{"image":17}"#),
+    ] {
+        assert_eq!(jobs[state]["count"], count, "{jobs}");
+        assert_eq!(jobs[state]["jobs"][0]["args"], first_args, "{jobs}");
+    }
+    assert_eq!(jobs["delayed"]["jobs"][0]["time_ms"], DUE_MS);
+    let oldest = &jobs["ready"]["jobs"][0];
+    let node = zk.get(oldest["path"].as_str().unwrap()).await.unwrap();
+    assert_eq!(oldest["time_ms"], node.stat.ctime);
+    let dead = &jobs["dead"]["jobs"][0];
+    assert_eq!(dead["name"], dead_name);
+    assert_eq!(dead["attempts"], 1);
+    assert_eq!(dead["error"], "no such image");
+    assert!(dead["host"].is_string(), "{dead}");
+}
+
+#[tokio::test]
+async fn showing_a_job_queue_writes_nothing() {
+    let (zk, mut browser) = start_console().await;
+    JobQueue::new(&zk, "/jobs").put(&1).await.unwrap();
+    // The first request opens the browser's session, which is a write.
+    browser.get("node?path=/").await;
+    let before = zk.set("/jobs", "").await.unwrap().mzxid;
+    assert_eq!(browser.get("recipe?path=/jobs").await["ready"]["count"], 1);
+    let after = zk.set("/jobs", "").await.unwrap().mzxid;
+    assert_eq!(after.0, before.0 + 1);
+}
+
+#[tokio::test]
+async fn the_first_item_shows_whether_a_single_directory_ready_belongs_to_a_job_queue() {
+    let (zk, mut browser) = start_console().await;
+    for (path, item) in [
+        ("/jobs/ready", r#"{"args":null}"#),
+        ("/mails/ready", "[1,2,3]"),
+    ] {
+        zk.ensure(path).await.unwrap();
+        let create = zk.create(format!("{path}/qn-"), item);
+        create.sequential().await.unwrap();
+    }
+    let found = browser.get("recipes?path=/").await["found"].clone();
+    let recipes = found.as_array().unwrap().iter();
+    assert_eq!(
+        Value::from_iter(recipes.map(|recipe| json!([recipe["path"], recipe["kind"]]))),
+        json!([["/jobs", "job_queue"], ["/mails/ready", "queue"]])
+    );
+}
+
+#[tokio::test]
+async fn a_job_queue_shows_few_jobs_and_short_texts() {
+    let (zk, mut browser) = start_console().await;
+    let long = "€".repeat(5000);
+    let queue = JobQueue::new(&zk, "/jobs");
+    queue.put_all([&long; 30]).await.unwrap();
+    let job = json!({ "args": 1, "last_error": { "message": long, "host": long } });
+    zk.ensure("/jobs/dead").await.unwrap();
+    zk.create("/jobs/dead/1-a", job.to_string()).await.unwrap();
+    zk.create("/jobs/dead/2-b", "no job").await.unwrap();
+    let alice = act_as_alice(&zk).await;
+    alice.create("/jobs/running", "").await.unwrap();
+
+    let jobs = browser.get("recipe?path=/jobs").await;
+    let (ready, dead) = (&jobs["ready"]["jobs"], &jobs["dead"]["jobs"]);
+    assert_eq!(jobs["ready"]["count"], 30);
+    assert_eq!(ready.as_array().unwrap().len(), 20);
+    assert_eq!(ready[0]["args"], format!("\"{}", "€".repeat(39)));
+    assert_eq!(dead[0]["error"], "€".repeat(333));
+    assert_eq!(dead[0]["host"], "€".repeat(40));
+    assert_eq!(dead[1]["args"], "no job");
+    assert!(dead[1]["error"].is_string(), "{dead}");
+    assert_eq!(jobs["running"]["count"], Value::Null);
 }
 
 #[tokio::test]
@@ -761,14 +855,13 @@ async fn only_the_readers_before_the_first_writer_hold_a_lock() {
 #[tokio::test]
 async fn the_directories_inside_a_tenants_queue_belong_to_the_queue() {
     let (zk, mut browser) = start_console().await;
-    zk.ensure("/jobs/.zk-dead/queue-0000000007").await.unwrap();
     zk.ensure("/jobs/.zk-claims").await.unwrap();
     let queue = Queue::new(&zk, "/jobs");
     queue.put("resize").await.unwrap();
     let _delivery = queue.deliveries().next().await.unwrap().unwrap();
     let found = browser.get("recipes?path=/").await["found"].clone();
     assert_eq!(found.as_array().unwrap().len(), 1, "{found}");
-    for count in ["length", "claimed", "dead"] {
+    for count in ["length", "claimed"] {
         assert_eq!(found[0][count], 1, "{found}");
     }
 }
@@ -791,29 +884,39 @@ async fn act_as_alice(zk: &Client) -> Handle {
 }
 
 #[tokio::test]
-async fn a_dead_letter_is_requeued_once_with_its_priority_and_its_acl() {
+async fn a_dead_letter_is_retried_once_with_its_attempts_and_its_acl() {
     let (zk, mut browser) = start_console().await;
-    let (alice, path) = (act_as_alice(&zk).await, "/jobs-dead/entry-007-0000000042");
-    alice.ensure("/jobs-dead").await.unwrap();
-    alice.create(path, "job").await.unwrap();
-    let (acl, _) = zk.get_acl(path).await.unwrap();
-    let letter = json!({ "path": path, "version": 0, "items_path": "/jobs" });
-    assert_eq!(
-        browser.post("requeue", letter.clone()).await.0,
-        StatusCode::FORBIDDEN
-    );
+    let name = create_dead_letter(&act_as_alice(&zk).await).await;
+    let (acl, _) = zk.get_acl(format!("/jobs/dead/{name}")).await.unwrap();
+    let retry = json!({ "path": "/jobs", "name": name });
+    let (status, answer) = browser.post("retry_job", retry.clone()).await;
+    assert_eq!(status, StatusCode::FORBIDDEN, "{answer}");
 
     browser.log_in_as_alice().await;
     for status in [StatusCode::OK, StatusCode::NOT_FOUND] {
-        assert_eq!(browser.post("requeue", letter.clone()).await.0, status);
+        assert_eq!(browser.post("retry_job", retry.clone()).await.0, status);
     }
-    assert_eq!(
-        zk.children("/jobs").await.unwrap().names,
-        ["entry-007-0000000000"]
-    );
-    let item = "/jobs/entry-007-0000000000";
-    assert_eq!(zk.get(item).await.unwrap().data, "job");
-    assert_eq!(zk.get_acl(item).await.unwrap().0, acl);
+    let jobs = browser.get("recipe?path=/jobs").await;
+    assert_eq!(jobs["ready"]["count"], 1, "{jobs}");
+    assert_eq!(jobs["dead"]["count"], 0, "{jobs}");
+    let job = &jobs["ready"]["jobs"][0];
+    assert_eq!(job["attempts"], 0);
+    let path = job["path"].as_str().unwrap();
+    assert_eq!(zk.get_acl(path).await.unwrap().0, acl);
+}
+
+#[tokio::test]
+async fn a_dead_letter_stays_if_its_retry_would_take_rights_from_the_workers() {
+    let (zk, mut browser) = start_console().await;
+    let name = create_dead_letter(&zk).await;
+    let path = format!("/jobs/dead/{name}");
+    let workers = Acl::new(Perms::ALL, Id::new("digest", "worker:hash"));
+    let readers = Acl::new(Perms::READ, Id::new("world", "anyone"));
+    zk.set_acl(&path, [workers, readers]).await.unwrap();
+    let retry = json!({ "path": "/jobs", "name": name });
+    let (status, answer) = browser.post("retry_job", retry).await;
+    assert_eq!(status, StatusCode::FORBIDDEN, "{answer}");
+    assert!(zk.exists(path).await.unwrap().is_some());
 }
 
 #[tokio::test]

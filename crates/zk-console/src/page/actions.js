@@ -24,11 +24,11 @@ export function askToRelease({ path }, holder) {
   return confirmed('Ask to release', holder, question, 'revoke', { path });
 }
 
-export function deadLetterButtons({ name, path, version }, itemsPath) {
+export function deadLetterButtons(queuePath, { name, path, version }) {
   const question = (before, after) => () => h('p', {}, before, h('code', {}, path), after);
   return [
-    confirmed('Requeue', name, question('Move ', ' to the end of its queue? A consumer will receive it again.'),
-      'requeue', { path, version, items_path: itemsPath }),
+    confirmed('Retry', name, question('Retry ', '? The job goes to the end of the queue, and gets all its attempts again.'),
+      'retry_job', { path: queuePath, name }),
     confirmed('Delete', name, question('Delete ', '? This cannot be undone.'), 'delete', { path, version }),
   ];
 }

@@ -1,4 +1,4 @@
-// The recipes in the tree: locks, elections, queues, scheduled jobs, groups and configurations.
+// The recipes in the tree: locks, elections, job queues, queues, scheduled jobs, groups and configurations.
 
 import { askToRelease, deadLetterButtons, numberOf, revisionButtons } from './actions.js';
 import { ago, date, get, linkTo, number, pause, plural, repeat } from './api.js';
@@ -26,6 +26,7 @@ const KINDS = {
   lock: ['Locks', (recipe) => contest(recipe, 'holds it', 'waits', 'Nobody holds it'), LOCKS_HINT],
   read_write_lock: ['Read-write locks', (recipe) => contest(recipe, 'holds it', 'waits', 'Nobody holds it')],
   semaphore: ['Semaphores', (recipe) => contest(recipe, 'has a permit', 'waits', 'Nobody has a permit')],
+  job_queue: ['Job queues', jobQueue],
   queue: ['Queues', queue],
   cron_job: ['Scheduled jobs', cronJob],
   group: ['Groups', group],
@@ -128,18 +129,41 @@ function contest({ kind, holders, holding, waiters, waiting }, holds, waits, nob
   };
 }
 
-function queue({ length, claimed, next, dead, dead_items: deadItems, dead_path: deadPath, items_path: itemsPath }) {
-  const parts = [plural(length, 'item'), claimed !== 0 && `${number(claimed)} in work`, dead !== 0 && plural(dead, 'dead letter')];
+function jobQueue({ path, ready, running, delayed, dead }) {
+  const counts = Object.entries({ ready, running, delayed, dead }).map(([state, { count }]) => `${number(count)} ${state}`);
+  const [oldest] = ready.jobs;
   return {
-    level: dead === 0 ? 'good' : 'warn',
-    text: parts.filter(Boolean).join(' · '),
+    level: dead.count === 0 ? 'good' : 'warn',
+    text: `${counts.join(' · ')}${oldest ? ` · the oldest ready job arrived ${ago(oldest.time_ms)}` : ''}`,
     tables: [
-      table(next.map((item) => [item, item.session ? 'in work' : 'waits']), length),
-      dead > 0 && [
-        h('p', { class: 'hint' }, 'Consumers could not handle these dead letters. Look at them in ', h('a', { href: linkTo(deadPath) }, deadPath), '.'),
-        table(deadItems.map((item) => [item, 'dead', deadLetterButtons(item, itemsPath)]), dead, 'Dead letters'),
-      ],
+      jobTable('Dead letters', dead, 'Died', ago, (job) => deadLetterButtons(path, job)),
+      jobTable('Running jobs', running, 'Became ready', ago),
+      jobTable('Ready jobs', ready, 'Became ready', ago),
+      jobTable('Delayed jobs', delayed, 'Due', date),
     ],
+  };
+}
+
+function jobTable(name, { count, jobs }, timeHeading, formatTime, buttonsOf = null) {
+  if (jobs.length === 0) return null;
+  const headings = [timeHeading, 'Arguments', 'Failed attempts', 'Last error', ...(buttonsOf ? ['Actions'] : [])];
+  return h('div', { class: 'jobs', 'data-key': name }, h('h3', {}, name),
+    h('div', { class: 'scroll' }, h('table', { 'aria-label': name },
+      h('thead', {}, h('tr', {}, headings.map((heading) => h('th', { scope: 'col' }, heading)))),
+      h('tbody', {}, jobs.map((job) => h('tr', { 'data-key': job.name },
+        h('td', {}, h('time', { title: date(job.time_ms) }, formatTime(job.time_ms))),
+        h('td', { class: 'text' }, h('a', { href: linkTo(job.path), title: job.name }, job.args || job.name)),
+        h('td', {}, number(job.attempts)),
+        h('td', { class: 'error' }, job.error ?? '–', job.host && h('div', { class: 'host' }, `on ${job.host}`)),
+        buttonsOf && h('td', {}, h('div', { class: 'row-actions' }, buttonsOf(job)))))))),
+    count > jobs.length && h('p', { class: 'hint' }, `The first ${number(jobs.length)} of ${number(count)}. `, h('code', {}, 'zk jobs list'), ' shows more.'));
+}
+
+function queue({ length, claimed, next }) {
+  return {
+    level: 'good',
+    text: `${plural(length, 'item')}${claimed === 0 ? '' : ` · ${number(claimed)} in work`}`,
+    tables: table(next.map((item) => [item, item.session ? 'in work' : 'waits']), length),
   };
 }
 

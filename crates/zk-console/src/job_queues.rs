@@ -1,0 +1,192 @@
+//! Recognises a job queue, and reads its state.
+//!
+//! `JobQueue::stats` and `JobQueue::list` do not suit the console. The first writes a znode to read
+//! the ensemble's clock, which a read-only console must not do. The second keeps all names and
+//! whole jobs in memory.
+
+use futures::{FutureExt as _, StreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use zk_client::{Node, Result};
+use zk_proto::path::join;
+use zk_recipes::__private::JobDirectory;
+use zk_recipes::job_queue::JobFailure;
+use zk_recipes::queue::QueueFormat;
+
+use crate::browser_sessions::UserHandle;
+use crate::children::{ChildList, or_empty};
+use crate::count::ItemCount;
+use crate::recipes::{READS_IN_FLIGHT_MAX, text_preview};
+
+/// The number of jobs that are shown for each state.
+const JOBS_SHOWN_MAX: usize = 20;
+/// Workers write no longer error, but other clients can.
+const ERROR_BYTES_MAX: usize = 1000;
+
+/// The jobs in each state. The states are read one after the other, so a job that moves meanwhile
+/// can be missing or appear twice.
+#[derive(Debug, Serialize)]
+pub(crate) struct JobQueueReport {
+    ready: JobList,
+    running: JobList,
+    delayed: JobList,
+    dead: JobList,
+}
+
+#[derive(Debug, Serialize)]
+struct JobList {
+    count: ItemCount,
+    /// The first jobs that the user may read, ordered by their time.
+    jobs: Vec<JobReport>,
+}
+
+#[derive(Debug, Serialize)]
+struct JobReport {
+    name: String,
+    path: String,
+    version: i32,
+    /// When a ready or running job became ready, a delayed job is due, or a dead letter died.
+    time_ms: i64,
+    /// The beginning of the arguments, or of the data if the znode contains no job.
+    args: String,
+    /// The number of failed attempts.
+    attempts: u32,
+    error: Option<String>,
+    /// The host of the last failed attempt.
+    host: Option<String>,
+}
+
+/// The fields of a job's znode. The documentation of `JobQueue` describes them.
+#[derive(Deserialize)]
+struct JobFields<'a> {
+    #[serde(borrow)]
+    args: &'a RawValue,
+    attempts: Option<u32>,
+    #[serde(borrow)]
+    last_error: Option<&'a RawValue>,
+}
+
+/// Whether a znode with these children is a job queue.
+pub(crate) async fn is_job_queue(zk: &UserHandle, path: &str, names: &[String]) -> Result<bool> {
+    let has = |directory: JobDirectory| names.iter().any(|name| name == directory.name());
+    if !has(JobDirectory::Ready) {
+        return Ok(false);
+    }
+    if has(JobDirectory::Delayed) {
+        return Ok(true);
+    }
+    // Until a worker starts, a producer may have created only `ready`. A plain queue can have the
+    // same name, so the first item decides.
+    let ready = join(path, JobDirectory::Ready.name());
+    let items = or_empty(zk.list(&ready, 1, is_ready_name).await)?;
+    let Some(name) = items.names.first() else {
+        return Ok(false);
+    };
+    let item = zk.get(join(&ready, name)).await;
+    Ok(item.is_ok_and(|item| parse_job(&item.data).is_some()))
+}
+
+/// Whether the child `name` of `parent` is a directory of a job queue.
+pub(crate) async fn is_job_directory(zk: &UserHandle, parent: &str, name: &str) -> Result<bool> {
+    let is_directory = |name: &str| JobDirectory::ALL.map(JobDirectory::name).contains(&name);
+    if !is_directory(name) {
+        return Ok(false);
+    }
+    let siblings = or_empty(zk.list(parent, usize::MAX, is_directory).await)?;
+    is_job_queue(zk, parent, &siblings.names).await
+}
+
+pub(crate) async fn read_job_queue(zk: &UserHandle, path: &str) -> Result<JobQueueReport> {
+    let path_of = |directory: JobDirectory| join(path, directory.name());
+    let (ready, running) = (path_of(JobDirectory::Ready), path_of(JobDirectory::Running));
+    // A running job stays in `ready`, and its claim has the same name.
+    let claims = or_empty(zk.list(&running, usize::MAX, is_ready_name).await)?;
+    let is_claimed = |name: &str| {
+        let position = claims.names.binary_search_by_key(&name, String::as_str);
+        position.is_ok()
+    };
+    let is_waiting = |name: &str| is_ready_name(name) && !is_claimed(name);
+    let waiting = or_empty(zk.list(&ready, JOBS_SHOWN_MAX, is_waiting).await)?;
+    Ok(JobQueueReport {
+        ready: read_jobs(zk, &ready, &waiting).await,
+        running: read_jobs(zk, &ready, &claims).await,
+        delayed: read_timed_jobs(zk, &path_of(JobDirectory::Delayed)).await?,
+        dead: read_timed_jobs(zk, &path_of(JobDirectory::Dead)).await?,
+    })
+}
+
+async fn read_timed_jobs(zk: &UserHandle, directory: &str) -> Result<JobList> {
+    let is_job = |name: &str| parse_time_ms(name).is_some();
+    let children = or_empty(zk.list(directory, JOBS_SHOWN_MAX, is_job).await)?;
+    Ok(read_jobs(zk, directory, &children).await)
+}
+
+/// Reads the first of these jobs. Leaves out jobs that have moved or that the user may not read.
+async fn read_jobs(zk: &UserHandle, directory: &str, children: &ChildList) -> JobList {
+    let read = async |name: &str| {
+        let path = join(directory, name);
+        let node = zk.get(&path).await.ok()?;
+        Some(to_job_report(name, path, &node))
+    };
+    let names = children.names.iter().take(JOBS_SHOWN_MAX);
+    let reads = Vec::from_iter(names.map(|name| read(name).boxed()));
+    let jobs = stream::iter(reads).buffered(READS_IN_FLIGHT_MAX).boxed();
+    let jobs: Vec<_> = jobs.collect().await;
+    JobList {
+        count: children.count(),
+        jobs: jobs.into_iter().flatten().collect(),
+    }
+}
+
+fn to_job_report(name: &str, path: String, node: &Node) -> JobReport {
+    let (args, attempts, error, host) = match parse_job(&node.data) {
+        Some(job) => {
+            let failure = job.last_error.and_then(parse_failure);
+            let (error, host) = failure
+                .map(|failure| (failure.message, failure.host))
+                .unzip();
+            let args = job.args.get().as_bytes();
+            (args, job.attempts.unwrap_or(0), error, host.flatten())
+        }
+        None => {
+            let error = "expected a JSON object with the field args".to_owned();
+            (&*node.data, 0, Some(error), None)
+        }
+    };
+    JobReport {
+        name: name.to_owned(),
+        path,
+        version: node.stat.version,
+        time_ms: parse_time_ms(name).unwrap_or(node.stat.ctime),
+        args: text_preview(args),
+        attempts,
+        error: error.map(|error| shorten_error(&error)),
+        host: host.map(|host| text_preview(host.as_bytes())),
+    }
+}
+
+fn parse_job(data: &[u8]) -> Option<JobFields<'_>> {
+    // serde would also take the fields from an array.
+    let is_object = data.trim_ascii_start().starts_with(b"{");
+    serde_json::from_slice(data).ok().filter(|_| is_object)
+}
+
+fn parse_failure(json: &RawValue) -> Option<JobFailure> {
+    serde_json::from_str(json.get()).ok()
+}
+
+fn shorten_error(error: &str) -> String {
+    let (start, _) = error.split_at(error.floor_char_boundary(ERROR_BYTES_MAX));
+    start.to_owned()
+}
+
+fn is_ready_name(name: &str) -> bool {
+    QueueFormat::Simple.parse(name).is_some()
+}
+
+/// Returns the time in the name of a delayed job or a dead letter.
+fn parse_time_ms(name: &str) -> Option<i64> {
+    let (time_ms, _) = name.split_once('-')?;
+    // The page cannot format a later time.
+    time_ms.parse().ok().filter(|_| time_ms.len() <= 14)
+}
