@@ -13,6 +13,7 @@ mod failover;
 mod four_letter;
 mod four_letter_members;
 mod harness;
+mod job_queue;
 mod kazoo;
 mod learners;
 mod mixed;
