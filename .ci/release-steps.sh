@@ -158,6 +158,7 @@ check_benchmarks() {
     install_debian_packages nftables e2fsprogs
     install_conda_packages etcd
     cargo xtask bench --profile suites --quick
+    cargo xtask bench --profile suites jobs --quick
     cargo xtask bench --profile suites service --quick --only read
     cargo xtask bench --profile suites scale --quick --apache
 }

@@ -64,6 +64,8 @@ enum BenchCommand {
         #[arg(long)]
         apache: bool,
     },
+    /// Measure only the rate of a job queue, and replace that figure in docs/benchmarks.md
+    Jobs,
     /// Measure large trees, a large directory and many waiters. The report goes to
     /// target/benchmarks, unless --record is given
     Scale(scale::ScaleOptions),
@@ -94,6 +96,7 @@ fn main() -> Result<()> {
         Some(BenchCommand::Hostile { seconds, apache }) => {
             hostile::print_attack_table(&options, options.scale_seconds(*seconds), *apache)
         }
+        Some(BenchCommand::Jobs) => recipes::job_queue::measure_and_report(&options),
         Some(BenchCommand::Scale(args)) => scale::measure_and_report(&options, args),
         Some(BenchCommand::Service) => recipes::service::measure_and_report(&options),
         Some(BenchCommand::Stability(args)) => stability::check_leader_stays(&options, args),
@@ -108,6 +111,8 @@ fn measure_and_report(options: &BenchOptions) -> Result<()> {
     report::record_environment(options, &mut results)?;
     let section = recipes::service::measure_section(options, &mut results)?;
     results.texts.insert("service_section".to_owned(), section);
+    let section = recipes::job_queue::measure_section(options, &mut results)?;
+    results.texts.insert("jobs_section".to_owned(), section);
     recipes::measure_all(options, &mut results)?;
     servers::measure_all(options, &mut results);
     failover::measure_all(options, &mut results);

@@ -3,6 +3,7 @@
 //! Each library has an *agent*, a program that measures one recipe. All agents do the work that
 //! [`rust_agent`] describes.
 
+pub(crate) mod job_queue;
 mod rust_agent;
 pub(crate) mod service;
 
