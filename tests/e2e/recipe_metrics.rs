@@ -230,7 +230,7 @@ fn a_gauge_shows_when_a_scheduled_job_has_last_succeeded() {
     let script = async {
         let server = TestServer::start().await.unwrap();
         let zk = server.client().await.unwrap();
-        let schedule = zk_recipes::Schedule::every(std::time::Duration::from_millis(10));
+        let schedule = zk_recipes::Schedule::every(Duration::from_millis(10));
         let job = zk_recipes::CronJob::new(&zk, "/job", "a", schedule.unwrap());
         let shutdown = CancellationToken::new();
         let run_once = job.run(shutdown.clone(), |_| {

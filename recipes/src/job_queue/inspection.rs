@@ -227,7 +227,8 @@ impl JobStore {
             return Ok(false);
         };
         zk.ensure(self.path_of(JobDirectory::Ready)).await?;
-        let acl = zk.read_acl_for_move(&path).await?;
+        // A copy without the users whose hashes are hidden could lock out the workers.
+        let acl = zk.with_acl_of(&path).await?.acl().to_vec();
         let create = self.create_job(JobTarget::Ready, set_attempts(&node.data, 0, None)?);
         let delete = zk.delete(path).version(node.stat.version);
         commit_unless_gone(zk.txn().op(delete).op(create.acl(acl))).await

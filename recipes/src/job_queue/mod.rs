@@ -163,8 +163,9 @@ impl<T> JobQueue<T> {
     /// `false` if there is no such dead letter, for example because another client has retried it.
     ///
     /// # Errors
-    /// [`Error::Client`](crate::Error::Client) if a server refuses a request. After an unknown
-    /// outcome, it is safe to repeat the call.
+    /// [`Error::Client`](crate::Error::Client) if a server refuses a request, or if this client
+    /// [cannot copy](zk_client::Handle::with_acl_of) the job's ACL. After an unknown outcome, it is
+    /// safe to repeat the call.
     ///
     /// # Cancel safety
     /// If you drop the future, the job is either dead or ready.
@@ -248,7 +249,7 @@ impl<T: Serialize> JobQueue<T> {
     }
 
     /// Returns `txn` with further operations that add the jobs. They exist exactly if the
-    /// transaction is applied. This call only creates the queue's directories, and waits for
+    /// transaction is applied. This call only creates the directory `ready`, and waits for
     /// [room](JobQueueOptions::max_jobs).
     ///
     /// ```

@@ -110,3 +110,21 @@ async fn a_producer_needs_only_the_right_to_create_jobs() {
         .await
         .unwrap();
 }
+
+#[tokio::test]
+async fn an_operator_who_would_lock_out_the_workers_cannot_retry_a_job() {
+    let (_server, zk) = start_with_client().await;
+    let acl = [
+        Acl::new(Perms::ALL, Id::new("digest", "worker:hash")),
+        Acl::new(Perms::READ, Id::new("auth", "")),
+    ];
+    zk.ensure("/jobs/dead").await.unwrap();
+    zk.add_auth("digest", "operator:secret").await.unwrap();
+    let create = zk.create("/jobs/dead/1-a", r#"{"args":1}"#);
+    create.acl(acl).await.unwrap();
+
+    let jobs = open_jobs(&zk, JobQueueOptions::default());
+    let error = jobs.retry_dead("1-a").await.unwrap_err();
+    assert!(error.to_string().contains("permission ADMIN"), "{error}");
+    assert_eq!(read_counts(&jobs).await, [0, 0, 0, 1]);
+}
