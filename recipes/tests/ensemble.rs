@@ -1,13 +1,13 @@
 //! Every recipe on an ensemble of three servers. Two clients use different servers, and the leader
 //! is killed while they hold something or wait for it.
 
-use std::ops::ControlFlow;
 use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{try_join, try_join3};
 use zk_client::{Client, Json};
 use zk_recipes::discovery::RecordType;
+use zk_recipes::election::LeaderGuard;
 use zk_recipes::group::FleetEvent;
 use zk_recipes::queue::QueueOptions;
 use zk_recipes::tasks::{CommitOptions, Decision, Task, WorkOptions};
@@ -64,17 +64,18 @@ async fn locks_and_elections_keep_their_holders_and_waiting_clients() -> Result<
         locks.push((recipe, holder, next));
     }
     let selector = LeaderSelector::new(&a, "/selector", "a");
-    let mut ensemble = Some(&mut ensemble);
-    let leading = selector.run(|term| {
-        let ensemble = ensemble.take().expect("the selector leads only once");
-        let view = LeaderView::new(&b, "/selector");
-        async move {
-            replace_leader(ensemble).await;
-            assert_eq!(view.get().await.unwrap().unwrap().token, term.token());
-            ControlFlow::Break(())
-        }
-    });
-    or_timeout(leading).await?;
+    let (sender, mut leaders) = tokio::sync::mpsc::unbounded_channel();
+    let check = async {
+        let leader: LeaderGuard = leaders.recv().await.unwrap();
+        replace_leader(&mut ensemble).await;
+        let seen = LeaderView::new(&b, "/selector").get().await.unwrap();
+        assert_eq!(seen.unwrap().token, leader.token());
+    };
+    let lead = |leader| {
+        sender.send(leader).unwrap();
+        std::future::pending()
+    };
+    or_timeout(selector.run(check, lead)).await?;
 
     for (recipe, holder, next) in locks {
         assert!(holder.term.is_held() && !next.is_finished(), "{recipe:?}");

@@ -2,14 +2,13 @@
 //! the session. Every client can see the leader. The tickets name failures of other libraries that
 //! a test guards against.
 
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::time::Instant;
 use zk_client::SessionEnd;
 use zk_recipes::__private::Contender;
-use zk_recipes::election::{Leaders, Role, Roles};
+use zk_recipes::election::{LeaderGuard, Leaders, Role, Roles};
 use zk_recipes::lock::Participant;
 use zk_recipes::{
     LeaderLatch, LeaderSelector, LeaderView, LockOptions, LossPolicy, LossReason, Term,
@@ -305,19 +304,21 @@ async fn a_selector_runs_work_while_it_leads_and_again_after_a_loss() {
     let selector = LeaderSelector::new(&a.zk, LOCK_DIR, "a").with_pause(Duration::from_millis(1));
     let (sender, mut terms) = tokio::sync::mpsc::unbounded_channel();
     let running = tokio::spawn(async move {
-        let mut led = 0;
-        let lead = |term: Term| {
+        let (mut led, shutdown) = (0, zk_client::CancellationToken::new());
+        let lead = |leader: LeaderGuard| {
             led += 1;
-            sender.send(term).unwrap();
+            sender.send(leader).unwrap();
+            if led == 3 {
+                shutdown.cancel();
+            }
             async move {
                 match led {
-                    1 => std::future::pending().await,
-                    2 => ControlFlow::Continue(()),
-                    _ => ControlFlow::Break("done"),
+                    2 => Ok(()),
+                    _ => std::future::pending().await,
                 }
             }
         };
-        selector.run(lead).await
+        selector.run(shutdown.cancelled(), lead).await
     });
     let first = or_timeout(terms.recv()).await.unwrap();
     // A selector contends like a mutex, as in Curator. So a mutex can wait for it.
@@ -330,6 +331,6 @@ async fn a_selector_runs_work_while_it_leads_and_again_after_a_loss() {
     let second = or_timeout(terms.recv()).await.unwrap();
     let third = or_timeout(terms.recv()).await.unwrap();
     assert!(first.token() < second.token() && second.token() < third.token());
-    assert_eq!(or_timeout(running).await.unwrap(), Ok("done"));
+    assert_eq!(or_timeout(running).await.unwrap(), Ok(()));
     server.expect_only_nodes(&[LOCK_DIR]).await.unwrap();
 }

@@ -1,6 +1,5 @@
 //! The recipes. A description chooses the family with its promise, and supplies the calls.
 
-use std::ops::ControlFlow;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
@@ -116,17 +115,17 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
                 LeaderSelector::with_options(&actor.zk, &actor.path, "id", actor.options());
             let selector = selector.with_pause(actor.duration_or(SECOND));
             let (sender, guards) = mpsc::unbounded();
-            let lead = move |term| {
+            let lead = move |leader: zk_recipes::election::LeaderGuard| {
                 sender
-                    .unbounded_send(Ok(guard_until_stream_ends(term)))
+                    .unbounded_send(Ok(guard_until_stream_ends(leader.observe())))
                     .unwrap();
-                future::pending::<ControlFlow<ResourceGuard>>()
+                future::pending()
             };
-            stream::select(
-                guards,
-                stream::once(async move { selector.run(lead).await }),
-            )
+            let run = async move { selector.run(future::pending::<()>(), lead).await };
+            let errors = stream::once(run).try_filter_map(async |()| Ok(None));
+            stream::select(guards, errors)
         })
+        .with_background_task()
     }),
     ("CronJob", || {
         Holder::from_stream(|actor| {

@@ -2,7 +2,6 @@
 #![expect(clippy::print_stdout, reason = "prints the answers")]
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -268,11 +267,11 @@ async fn wait_for_leadership(selector: LeaderSelector) -> Result<(Term, ReleaseA
     let released = Arc::new(Notify::new());
     let release = Arc::clone(&released);
     let running = tokio::spawn(async move {
-        let lead = |term| {
-            let _only_first_is_read = leads.try_send(term);
-            released.notified().map(ControlFlow::Break)
+        let lead = |leader: zk_recipes::election::LeaderGuard| {
+            let _only_first_is_read = leads.try_send(leader.observe());
+            std::future::pending()
         };
-        selector.run(lead).await
+        selector.run(released.notified(), lead).await
     });
     let term = terms.recv().await.context("the selector has failed")?;
     let release = async move {

@@ -160,11 +160,11 @@ impl CronJob {
     {
         check_path(&self.path)?;
         self.options.check()?;
-        let shutdown = Shutdown {
-            token: shutdown,
-            grace: self.options.shutdown_grace,
-        };
-        scheduler::run(self, &shutdown, handler).await
+        let (signal, shutdown) = (shutdown, Shutdown::new(self.options.shutdown_grace));
+        let work = scheduler::run(self, &shutdown, handler);
+        shutdown
+            .supervise(&self.path, signal.cancelled(), work)
+            .await
     }
 
     /// Reads the schedule that holds, the next time and the last run. Returns `None` before the

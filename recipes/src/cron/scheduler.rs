@@ -62,14 +62,7 @@ where
     };
     // The warnings about skipped times get their path from this span, so it has their level.
     let span = warn_span!(target: "zk_recipes", "cron_job", zk.path = job.path);
-    tokio::select! {
-        biased;
-        result = terms.instrument(span) => result,
-        () = shutdown.wait_for_deadline() => {
-            warn!(path = job.path, "stopping before the servers have recorded the run's result");
-            Ok(())
-        }
-    }
+    terms.instrument(span).await
 }
 
 /// Runs attempts for one term of the election. It ends after the first attempt without success.

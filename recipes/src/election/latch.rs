@@ -23,10 +23,12 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 use zk_client::{AsHandle, ErrorKind, IntoData, Outcome};
 
+use super::candidate::Candidate;
 use crate::error::{Error, LossReason, Result};
 use crate::guard::guard;
 use crate::guard::lock_metrics::record_lock_times;
 use crate::guard::term::Term;
+use crate::job::{JobError, Shutdown};
 use crate::layout::LockKind;
 use crate::lock::lock_queue::{LockQueue, LockWaiter, Participant};
 use crate::lock::options::LockOptions;
@@ -45,13 +47,24 @@ use crate::support::stale_reads::is_stale_method;
 /// ```
 /// # use zk_recipes::*;
 /// # zk_testkit::run_example(async |zk, _| {
-/// let leader = LeaderLatch::new(&zk, "/election", "host-1").campaign().await?;
-/// leader.run(async { /* lead */ }).await?;
-/// leader.release().await?;
+/// # let shutdown = async {};
+/// async fn compact(leader: election::LeaderGuard) -> Result<(), JobError> {
+///     loop {
+///         println!("compacting with token {}", leader.token());
+///         tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+///     }
+/// }
+///
+/// LeaderLatch::new(&zk, "/election", "host-1").run(shutdown, compact).await?;
 /// # Ok(()) });
 /// ```
+///
+/// [`campaign`](Self::campaign) and [`roles`](Self::roles) are the lower level.
 #[derive(Debug, Clone)]
-pub struct LeaderLatch(LockQueue);
+pub struct LeaderLatch {
+    lock_queue: LockQueue,
+    shutdown_grace: Duration,
+}
 
 /// The role of a candidate in an election.
 #[derive(Debug)]
@@ -78,10 +91,57 @@ impl LeaderLatch {
         id: impl Into<String>,
         options: LockOptions,
     ) -> Self {
-        Self(
-            LockQueue::new(zk.as_handle(), path, options.data(id))
+        Self {
+            lock_queue: LockQueue::new(zk.as_handle(), path, options.data(id))
                 .for_resource(Resource::Leadership),
-        )
+            shutdown_grace: Duration::ZERO,
+        }
+    }
+
+    /// Sets how long the handler of [`run`](Self::run) may continue after a shutdown has begun. It
+    /// leads meanwhile. Default: zero, so the next candidate leads at once.
+    #[must_use]
+    pub const fn with_shutdown_grace(mut self, grace: Duration) -> Self {
+        self.shutdown_grace = grace;
+        self
+    }
+
+    /// Takes part in the election until the future `shutdown` completes, and runs `handler` each
+    /// time that this candidate leads. Each call is a task with the tracing span `leader`, and has
+    /// a higher fencing token. The next candidate leads only after that task has ended.
+    ///
+    /// | The handler | Then the candidate |
+    /// |---|---|
+    /// | returns `Ok` | campaigns again at once, behind the other candidates |
+    /// | returns an error, or panics | logs it, and campaigns after a backoff of 50 ms to 10 s |
+    /// | returns [`JobError::retry_after`] or [`JobError::snooze`] | campaigns after that delay |
+    /// | loses the leadership, or releases its guard | drops the handler, and campaigns again |
+    ///
+    /// After the shutdown has begun, the handler can await [`stopping`](Term::stopping), and gets
+    /// its [grace](Self::with_shutdown_grace). This call returns at most 3 s after that, even
+    /// without a connection. It waits longer only for a handler that blocks its thread.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`] for an invalid path. [`Error::Client`] if the client is closed.
+    /// After any other error, this logs a warning and tries again.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the handler without a grace, and then gives up the leadership.
+    pub async fn run<F>(
+        &self,
+        shutdown: impl Future,
+        handler: impl FnMut(LeaderGuard) -> F,
+    ) -> Result<()>
+    where
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        let candidate = Candidate {
+            lock_queue: &self.lock_queue,
+            kind: LockKind::Latch,
+            pause: Duration::ZERO,
+            shutdown: Shutdown::new(self.shutdown_grace),
+        };
+        candidate.run(shutdown, handler).await
     }
 
     /// Waits until this candidate is the leader.
@@ -92,7 +152,7 @@ impl LeaderLatch {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn campaign(&self) -> Result<LeaderGuard> {
-        let acquired = record_lock_times("leader", self.0.acquire(LockKind::Latch));
+        let acquired = record_lock_times("leader", self.lock_queue.acquire(LockKind::Latch));
         acquired.await.map(LeaderGuard)
     }
 
@@ -105,7 +165,7 @@ impl LeaderLatch {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn try_campaign(&self) -> Result<Option<LeaderGuard>> {
-        let acquired = self.0.try_acquire(LockKind::Latch).await?;
+        let acquired = self.lock_queue.try_acquire(LockKind::Latch).await?;
         Ok(acquired.map(|acquired| LeaderGuard(acquired.start_hold_timer("leader"))))
     }
 
@@ -119,7 +179,7 @@ impl LeaderLatch {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn campaign_timeout(&self, timeout: Duration) -> Result<Option<LeaderGuard>> {
-        with_timeout(&self.0.zk, timeout, self.campaign()).await
+        with_timeout(&self.lock_queue.zk, timeout, self.campaign()).await
     }
 
     /// Takes part in the election until the returned value is dropped. After a lost leadership, the
@@ -131,9 +191,9 @@ impl LeaderLatch {
     pub fn roles(&self) -> Roles {
         let (sender, mut status) = watch::channel(CandidateStatus::Follower);
         let release = Arc::new(Notify::new());
-        let lock_queue = self.0.clone();
+        let lock_queue = self.lock_queue.clone();
         let released = Arc::clone(&release);
-        let task = self.0.zk.recipe_runtime().spawn(async move {
+        let task = self.lock_queue.zk.recipe_runtime().spawn(async move {
             let mut backoff = TaskBackoff::new(&lock_queue.zk, &lock_queue.directory);
             loop {
                 let Err(error) = run_candidate(&lock_queue, &sender, &released).await;
@@ -170,10 +230,10 @@ impl LeaderLatch {
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn participants(&self) -> Result<Vec<Participant>> {
-        self.0.participants().await
+        self.lock_queue.participants().await
     }
 
-    is_stale_method!(0.zk);
+    is_stale_method!(lock_queue.zk);
 }
 
 /// The role that the task publishes.
@@ -358,8 +418,8 @@ impl fmt::Debug for Roles {
 }
 
 guard! {
-    /// The leadership of a [`LeaderLatch`]. Its [`Term`](crate::Term) contains the fencing token
-    /// and reports a loss.
+    /// The leadership in an election. Its [`Term`](crate::Term) contains the fencing token and
+    /// reports a loss. In a handler of [`run`](LeaderLatch::run), dropping it has no effect.
     ///
     /// ```
     /// # use zk_recipes::{election::*, *};

@@ -1,5 +1,6 @@
 //! Leader election.
 
+mod candidate;
 mod latch;
 mod selector;
 mod view;

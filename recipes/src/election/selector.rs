@@ -4,14 +4,14 @@
 //! the queue at its end, so the leadership rotates. The znodes have the label of a mutex, because
 //! Curator's selector is a mutex.
 
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use zk_client::AsHandle;
 
+use super::LeaderGuard;
+use super::candidate::Candidate;
 use crate::error::Result;
-use crate::guard::lock_metrics::record_lock_times;
-use crate::guard::term::Term;
+use crate::job::{JobError, Shutdown};
 use crate::layout::LockKind;
 use crate::lock::lock_queue::{LockQueue, Participant};
 use crate::lock::options::LockOptions;
@@ -27,11 +27,12 @@ use crate::support::stale_reads::is_stale_method;
 /// ```
 /// # use zk_recipes::*;
 /// # zk_testkit::run_example(async |zk, _| {
-/// use std::ops::ControlFlow;
+/// # let shutdown = async {};
 /// let selector = LeaderSelector::new(&zk, "/election", "host-1");
-/// selector.run(async |term| {
-///     println!("leading with token {}", term.token());
-///     ControlFlow::Break(()) // or Continue, to lead again after the others
+/// let selector = selector.with_pause(std::time::Duration::from_secs(60));
+/// selector.run(shutdown, async |leader| {
+///     println!("leading with token {}", leader.token());
+///     Ok(()) // The other candidates lead before this one leads again.
 /// }).await?;
 /// # Ok(()) });
 /// ```
@@ -39,6 +40,7 @@ use crate::support::stale_reads::is_stale_method;
 pub struct LeaderSelector {
     lock_queue: LockQueue,
     pause: Duration,
+    shutdown_grace: Duration,
 }
 
 impl LeaderSelector {
@@ -61,6 +63,7 @@ impl LeaderSelector {
             lock_queue: LockQueue::new(zk.as_handle(), path, options.data(id))
                 .for_resource(Resource::Leadership),
             pause: Duration::ZERO,
+            shutdown_grace: Duration::ZERO,
         }
     }
 
@@ -72,30 +75,37 @@ impl LeaderSelector {
         self
     }
 
-    /// Waits until this client is the leader, then calls `lead`. This repeats until `lead` returns
-    /// [`ControlFlow::Break`]. If the leadership is lost, the work is dropped at its current await,
-    /// and this client becomes a candidate again.
+    /// Sets how long the handler of [`run`](Self::run) may continue after a shutdown has begun. It
+    /// leads meanwhile. Default: zero, so the next candidate leads at once.
+    #[must_use]
+    pub const fn with_shutdown_grace(mut self, grace: Duration) -> Self {
+        self.shutdown_grace = grace;
+        self
+    }
+
+    /// Takes part in the election until the future `shutdown` completes, and runs `handler` each
+    /// time that this candidate leads. See [`LeaderLatch::run`](crate::LeaderLatch::run).
     ///
     /// # Errors
-    /// As [`Mutex::lock`](crate::Mutex::lock).
+    /// As [`LeaderLatch::run`](crate::LeaderLatch::run).
     ///
     /// # Cancel safety
-    /// If you drop the future, the work is also dropped, and the client gives up the leadership.
-    pub async fn run<T, F: Future<Output = ControlFlow<T>>>(
+    /// Dropping the future drops the handler without a grace, and then gives up the leadership.
+    pub async fn run<F>(
         &self,
-        mut lead: impl FnMut(Term) -> F,
-    ) -> Result<T> {
-        loop {
-            let leading =
-                record_lock_times("leader", self.lock_queue.acquire(LockKind::Lock)).await?;
-            let term = leading.term();
-            let led = term.run(lead(term.observe())).await;
-            leading.release().await?;
-            if let Ok(ControlFlow::Break(result)) = led {
-                return Ok(result);
-            }
-            tokio::time::sleep(self.pause).await;
-        }
+        shutdown: impl Future,
+        handler: impl FnMut(LeaderGuard) -> F,
+    ) -> Result<()>
+    where
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        let candidate = Candidate {
+            lock_queue: &self.lock_queue,
+            kind: LockKind::Lock,
+            pause: self.pause,
+            shutdown: Shutdown::new(self.shutdown_grace),
+        };
+        candidate.run(shutdown, handler).await
     }
 
     /// Returns all candidates in order. The first one leads. This reads the znode of each

@@ -29,6 +29,8 @@ const WATCH_DELAY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) struct HeldNodes {
     term: Term,
+    session: SessionRef,
+    /// Empty after [`take_nodes`](Self::take_nodes).
     nodes: Vec<HeldNode>,
     /// Measures the time until the client releases the znodes.
     hold_timer: Option<HoldTimer>,
@@ -84,10 +86,12 @@ impl HeldNodes {
             reason: LossReason::Stopped,
         };
         let runtime = node.session().session_runtime();
-        let loss_watcher = runtime.spawn(end_term_on_loss(watched, session).instrument(span));
+        let watch = end_term_on_loss(watched, session.clone());
+        let loss_watcher = runtime.spawn(watch.instrument(span));
 
         Self {
             term: Term::begin(Arc::clone(&node_term)),
+            session,
             nodes: vec![HeldNode {
                 term_guard: EndTermOnDrop {
                     node_term,
@@ -144,7 +148,7 @@ impl HeldNodes {
 
     pub(crate) fn first_node(&self) -> &OwnedNode {
         let first = self.nodes.first();
-        &first.expect("the list of znodes is never empty").node
+        &first.expect("only a handler's guard has no znodes").node
     }
 
     /// Ends the term and returns the first znode, so that a transaction can delete it.
@@ -152,8 +156,19 @@ impl HeldNodes {
         self.nodes.swap_remove(0).node
     }
 
-    pub(crate) fn session(&self) -> &SessionRef {
-        self.first_node().session()
+    /// Moves the znodes into the result. This value then has the same term, but does not keep it.
+    pub(crate) fn take_nodes(&mut self) -> Self {
+        Self {
+            term: self.term.observe(),
+            session: self.session.clone(),
+            nodes: std::mem::take(&mut self.nodes),
+            hold_timer: self.hold_timer.take(),
+        }
+    }
+
+    /// The session of the first znode.
+    pub(crate) const fn session(&self) -> &SessionRef {
+        &self.session
     }
 
     /// Parses the name of the first znode. The name contains the position in the queue.
@@ -173,8 +188,9 @@ impl HeldNodes {
         nodes.into_iter().map(|held| held.node)
     }
 
-    /// Deletes the znodes and waits until they are gone.
+    /// Ends the term, deletes the znodes and waits until they are gone.
     pub(crate) async fn release(self) -> Result<()> {
+        self.term.end(LossReason::Released);
         let releases = self.nodes.into_iter().map(HeldNode::release);
         try_join_all(releases).await.map(drop)
     }

@@ -14,6 +14,7 @@
 use std::future::{pending, poll_fn};
 use std::iter;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
@@ -96,8 +97,10 @@ pub(crate) struct NodeTerm {
     time_limit: Mutex<Option<Instant>>,
     timer_start: Once,
     state: Mutex<TermState>,
-    /// Notifies all waiting tasks when the state changes.
-    ended: Notify,
+    /// Whether the holder should stop its work. The term continues meanwhile.
+    is_end_planned: AtomicBool,
+    /// Notifies all waiting tasks when the state changes, or when the end is planned.
+    changed: Notify,
     /// The tokens of the terms that depend on this part.
     dependents: Mutex<Vec<CancellationToken>>,
     /// The span in which a loss is logged. `None` after the end.
@@ -222,6 +225,29 @@ impl Term {
         });
         let (first_end, ..) = select_all(ends).await;
         first_end
+    }
+
+    /// Waits until the work should stop: a recipe's `run` plans to end this term, for a shutdown or
+    /// a rebalance. The handler then has the recipe's `shutdown_grace` to finish, and the term stays
+    /// held meanwhile. This also returns when the term has ended.
+    ///
+    /// ```
+    /// # use {std::time::Duration, zk_recipes::{JobError, Term}};
+    /// async fn compact(leader: &Term) -> Result<(), JobError> {
+    ///     loop {
+    ///         println!("compacting one file");
+    ///         tokio::select! {
+    ///             () = leader.stopping() => return Ok(()),
+    ///             () = tokio::time::sleep(Duration::from_secs(60)) => {}
+    ///         }
+    ///     }
+    /// }
+    /// ```
+    ///
+    /// # Cancel safety
+    /// Yes.
+    pub async fn stopping(&self) {
+        let _planned_or_ended = self.run(self.wait_for_planned_end()).await;
     }
 
     /// Returns a token that is cancelled when the lock is lost or released, for spawned tasks.
@@ -426,6 +452,22 @@ impl Term {
         }
     }
 
+    /// Asks the holder to [stop](Self::stopping). A later release is not a failure of its work.
+    pub(crate) fn plan_end(&self) {
+        let part = &self.first_part;
+        part.is_end_planned.store(true, Ordering::SeqCst);
+        part.changed.notify_waiters();
+    }
+
+    pub(crate) fn is_end_planned(&self) -> bool {
+        self.node_terms().any(|part| part.is_end_planned())
+    }
+
+    pub(crate) async fn wait_for_planned_end(&self) {
+        let parts = self.node_terms();
+        select_all(parts.map(|part| part.wait_for_planned_end().boxed())).await;
+    }
+
     /// Ends the term although its guard still exists.
     pub(crate) fn end(&self, reason: LossReason) {
         for part in &self.other_parts {
@@ -469,7 +511,8 @@ impl NodeTerm {
             time_limit: Mutex::default(),
             timer_start: Once::new(),
             state: Mutex::new(TermState::Held(session)),
-            ended: Notify::new(),
+            is_end_planned: AtomicBool::new(false),
+            changed: Notify::new(),
             dependents: Mutex::default(),
             span: Mutex::default(),
         }
@@ -578,11 +621,25 @@ impl NodeTerm {
     async fn wait_for_end(self: &Arc<Self>) -> LossReason {
         self.ensure_timer();
         loop {
-            let ended = self.ended.notified();
+            let changed = self.changed.notified();
             if let Some(end) = self.end_if_expired() {
                 return end;
             }
-            ended.await;
+            changed.await;
+        }
+    }
+
+    fn is_end_planned(&self) -> bool {
+        self.is_end_planned.load(Ordering::SeqCst)
+    }
+
+    async fn wait_for_planned_end(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.is_end_planned() {
+                return;
+            }
+            changed.await;
         }
     }
 
@@ -607,14 +664,14 @@ impl NodeTerm {
     async fn run_timer(&self, session: &SessionRef) {
         let has_deadline = self.policy != LossPolicy::OnExpiry;
         loop {
-            let (ended, shortened) = (self.ended.notified(), session.validity_shortened());
+            let (changed, shortened) = (self.changed.notified(), session.validity_shortened());
             let end = self.end_if_expired();
             if end.is_some() {
                 return;
             }
             tokio::select! {
                 biased;
-                () = ended => {}
+                () = changed => {}
                 () = shortened => {}
                 () = tokio::time::sleep_until(self.valid_until()), if has_deadline => {}
             }
@@ -649,7 +706,7 @@ impl NodeTerm {
         *state = TermState::Ended { reason, ended_at };
         drop(state);
         self.dependents().iter().for_each(CancellationToken::cancel);
-        self.ended.notify_waiters();
+        self.changed.notify_waiters();
 
         let span = self.take_span();
         if self.resource == Resource::Leadership {
@@ -725,26 +782,36 @@ impl FixedDeadline {
     }
 }
 
-/// Ends a term when this value is dropped, although the guard still exists. So the holder can stop
-/// its work before another client begins.
+/// How a holder learns that another client should have its resource.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Recall {
+    /// The term ends with [`LossReason::Recalled`].
+    EndTerm,
+    /// The holder is asked to [stop](Term::stopping). Its term and timer continue.
+    PlanEnd,
+}
+
+/// Recalls a term when this value is dropped, although the guard still exists. So the holder can
+/// stop its work before another client begins.
 #[derive(Debug)]
-pub(crate) struct RecallTermOnDrop(Term);
+pub(crate) struct RecallTermOnDrop(Term, Recall);
 
 impl RecallTermOnDrop {
-    pub(crate) fn new(term: &Term) -> Self {
-        Self(term.observe())
+    pub(crate) fn new(term: &Term, recall: Recall) -> Self {
+        Self(term.observe(), recall)
     }
 }
 
 impl Drop for RecallTermOnDrop {
     fn drop(&mut self) {
-        if !self.0.is_held() {
+        let Self(term, recall) = self;
+        if !term.is_held() {
             return;
         }
-        if is_runtime_running() {
-            self.0.end(LossReason::Recalled);
-        } else {
-            self.0.end(LossReason::Stopped);
+        match recall {
+            _ if !is_runtime_running() => term.end(LossReason::Stopped),
+            Recall::EndTerm => term.end(LossReason::Recalled),
+            Recall::PlanEnd => term.plan_end(),
         }
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::error::BoxError;
 
-/// Why an attempt of a job has failed, and whether the job is tried again.
+/// Why the handler of a recipe's `run` has failed, and whether its work is tried again.
 ///
-/// `?` converts any error or text into a `JobError`. The job is then retried after its backoff.
+/// `?` converts any error or text into a `JobError`. The work is then retried after its backoff.
 ///
 /// ```
 /// # use {std::time::Duration, zk_recipes::JobError};
@@ -38,6 +38,16 @@ pub(crate) enum RetryAdvice {
     Snooze(Duration),
 }
 
+impl RetryAdvice {
+    /// The delay that the handler has asked for.
+    pub(crate) const fn delay(self) -> Option<Duration> {
+        match self {
+            Self::After(delay) | Self::Snooze(delay) => Some(delay),
+            Self::AfterUsualPause | Self::Never => None,
+        }
+    }
+}
+
 impl JobError {
     /// A failure after which the job waits for `delay` instead of its backoff. It still counts
     /// as an attempt.
@@ -60,12 +70,17 @@ impl JobError {
     }
 
     /// A failure that no later attempt can avoid. The job of a queue becomes a dead letter at once.
-    /// The run of a [`CronJob`](crate::CronJob) counts as failed.
+    /// The run of a [`CronJob`](crate::CronJob) counts as failed. The work of a leader, a partition
+    /// or a task has no last attempt, so it is retried as after any other error.
     pub fn permanent(cause: impl Into<BoxError>) -> Self {
         Self {
             cause: cause.into(),
             advice: RetryAdvice::Never,
         }
+    }
+
+    pub(crate) const fn is_snooze(&self) -> bool {
+        matches!(self.advice, RetryAdvice::Snooze(_))
     }
 }
 

@@ -292,7 +292,7 @@ impl<T: DeserializeOwned> JobQueue<T> {
     /// | returns [`JobError::retry_after`] | is retried after that delay |
     /// | returns [`JobError::permanent`], or fails as the last one | is a dead letter |
     /// | returns [`JobError::snooze`] | is retried after that delay, and keeps its attempt |
-    /// | outlasts the grace of a shutdown | is ready again at once, and keeps its attempt |
+    /// | fails during a shutdown, or outlasts it | is ready again, and keeps its attempt |
     /// | loses its claim | counts as failed, and the handler is dropped |
     ///
     /// A worker that cannot decode a job leaves it to the others, which may run a newer version.
@@ -301,9 +301,10 @@ impl<T: DeserializeOwned> JobQueue<T> {
     /// A worker whose jobs fail while those of other workers succeed slows down, by up to 2 s for
     /// each failure. So a broken host does not use up the attempts of a backlog.
     ///
-    /// After the shutdown has begun, the worker claims no further job. Running attempts get
+    /// After the shutdown has begun, the worker claims no further job. Running attempts can await
+    /// [`stopping`](crate::Term::stopping), and get
     /// [`shutdown_grace`](JobQueueOptions::shutdown_grace). This call returns at most 3 s after
-    /// that, even without a connection.
+    /// that, even without a connection. It waits longer only for a handler that blocks its thread.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for an invalid path or option.

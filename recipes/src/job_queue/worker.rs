@@ -16,8 +16,7 @@ use futures::future::{join_all, try_join3};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
-use tracing::{Instrument, debug, info_span, warn};
+use tracing::{Instrument, debug, info_span};
 use zk_client::{CodecError, Outcome};
 
 use super::claimed_job::{ClaimedJob, FailureOutcome};
@@ -47,29 +46,21 @@ where
     F: Future<Output = Result<(), JobError>> + Send + 'static,
 {
     store.check()?;
-    let shutdown = Shutdown {
-        token: CancellationToken::new(),
-        grace: store.options.shutdown_grace,
-    };
-    let deadline = async {
-        signal.await;
-        shutdown.token.cancel();
-        shutdown.wait_for_deadline().await;
-    };
+    let shutdown = Shutdown::new(store.options.shutdown_grace);
     let maintenance = try_join3(
         mover::move_due_jobs(store),
         renewal::renew_when_due(store),
         store.export_stats(),
     );
-    tokio::select! {
-        biased;
-        () = deadline => {
-            warn!(path = store.path, "stopping before the servers have recorded all results");
-            Ok(())
+    let maintenance = shutdown.token.run_until_cancelled(maintenance.boxed());
+    let work = async {
+        tokio::select! {
+            biased;
+            result = run_jobs(store, &shutdown, handler) => result,
+            Some(Err(error)) = maintenance => Err(error),
         }
-        result = run_jobs(store, &shutdown, handler) => result,
-        Some(Err(error)) = shutdown.token.run_until_cancelled(maintenance.boxed()) => Err(error),
-    }
+    };
+    shutdown.supervise(&store.path, signal, work).await
 }
 
 /// Claims jobs until the shutdown, and then waits for the running ones.
@@ -200,7 +191,8 @@ impl Worker {
                 attempt,
             })
         };
-        let task = span.in_scope(|| HandlerTask::spawn(job.term(), call));
+        let job = Arc::new(job);
+        let task = span.in_scope(|| HandlerTask::spawn(job.term(), job.clone(), call));
         let slot = JobSlot {
             store: Arc::clone(&self.store),
             shutdown: self.shutdown.clone(),
@@ -286,9 +278,9 @@ struct JobSlot {
 }
 
 impl JobSlot {
-    async fn run(self, job: ClaimedJob, task: HandlerTask) {
+    async fn run(self, job: Arc<ClaimedJob>, task: HandlerTask) {
         let started_at = now();
-        let end = task.wait_for_end(job.term(), &self.shutdown).await;
+        let end = task.wait_for_end(&self.shutdown).await;
         let duration = now() - started_at;
         let result = self.record_end(&job, end).await.unwrap_or_else(|error| {
             job.on_write_error(&error, NOT_RECORDED);

@@ -37,9 +37,13 @@ pub(super) const FAILURES_BEFORE_HANDOVER: u32 = 3;
 /// The most declines that wait for the next write of the member's znode.
 pub(super) const WAITING_DECLINES_MAX: usize = 1000;
 
-const LIFETIME_MIN: Duration = Duration::from_secs(600);
-/// A member also remembers an expired decline for this time.
+/// No decline expires during an outage of a minute, so none is doubled. The division is then even
+/// within two minutes after the outage.
+const LIFETIME_MIN: Duration = Duration::from_secs(90);
 const LIFETIME_MAX: Duration = Duration::from_secs(86_400);
+
+/// A member remembers an expired decline for this time. A later failure has another cause.
+const EXPIRED_MEMORY: Duration = Duration::from_secs(3600);
 
 /// The numbers of all declines, by the name of the work and the id of the member.
 #[derive(Debug, Default)]
@@ -155,7 +159,7 @@ pub(super) async fn publish_declines(
         }
 
         let declines = Declines::from_members(&members.snapshot()).await;
-        expiries.retain(|_, expiry| now() < expiry.at + LIFETIME_MAX);
+        expiries.retain(|_, expiry| now() < expiry.at + EXPIRED_MEMORY);
         for work in names {
             warn!(
                 path,

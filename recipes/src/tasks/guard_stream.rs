@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use futures::{Stream, stream};
+use futures::{Stream, TryFutureExt, stream};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -16,8 +16,9 @@ use zk_client::{ErrorKind, Handle};
 
 use super::declines::FailureCounter;
 use crate::error::{Error, LossReason, Result};
-use crate::guard::term::{RecallTermOnDrop, Term};
-use crate::support::attempts::{TaskBackoff, doubled_pause};
+use crate::guard::term::{Recall, RecallTermOnDrop, Term};
+use crate::job::RestartBackoff;
+use crate::support::attempts::TaskBackoff;
 use crate::support::clock::now;
 
 /// Declares a stream of guards.
@@ -75,10 +76,11 @@ pub(super) trait Member: Send + 'static {
 }
 
 /// Runs a member until its stream is dropped or has returned an error. The stream skips guards
-/// whose term has ended.
+/// that are already lost or recalled.
 pub(super) fn spawn_member<M: Member>(
     zk: &Handle,
     member: Result<M>,
+    recall: Recall,
 ) -> (
     impl Stream<Item = Result<M::Guard>> + use<M>,
     Weak<MemberHealth>,
@@ -96,6 +98,7 @@ pub(super) fn spawn_member<M: Member>(
             let sender = GuardSender {
                 zk: zk.clone(),
                 slots: slot_sender,
+                recall,
                 health,
             };
             let member_task =
@@ -128,7 +131,7 @@ impl<G: Deref<Target = Term>> GuardReceiver<G> {
                 continue;
             };
             let guard = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
-            if let Some(guard) = guard.filter(|guard| guard.is_held()) {
+            if let Some(guard) = guard.filter(|guard| guard.is_held() && !guard.is_end_planned()) {
                 return Ok(guard);
             }
         }
@@ -141,7 +144,28 @@ impl<G: Deref<Target = Term>> GuardReceiver<G> {
 pub(super) struct GuardSender<G> {
     zk: Handle,
     slots: mpsc::Sender<Result<Weak<GuardSlot<G>>>>,
+    recall: Recall,
     health: Arc<MemberHealth>,
+}
+
+/// How one offer of some work has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WorkEnd {
+    /// The application has dropped the guard, or its handler has failed.
+    Failed,
+    /// The handler has returned without a failure.
+    Finished,
+    /// The guard was lost or recalled.
+    Lost,
+}
+
+impl From<LossReason> for WorkEnd {
+    fn from(reason: LossReason) -> Self {
+        match reason {
+            LossReason::Released => Self::Failed,
+            _ => Self::Lost,
+        }
+    }
 }
 
 impl<G: Deref<Target = Term>> GuardSender<G> {
@@ -153,47 +177,47 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
     }
 
     /// Offers a guard, and waits for the end of its term. Dropping the future recalls the guard.
-    pub(super) async fn offer_until_end(&self, guard: G) -> LossReason {
+    pub(super) async fn offer_until_end(&self, guard: G) -> WorkEnd {
         let term = guard.observe();
-        let _recall = RecallTermOnDrop::new(&guard);
+        let _recall = RecallTermOnDrop::new(&guard, self.recall);
         let _slot = term.run(self.offer(guard)).await;
-        term.ended().await.reason
+        match term.ended().await.reason {
+            LossReason::Released if term.is_end_planned() => WorkEnd::Finished,
+            reason => reason.into(),
+        }
     }
 
     /// Repeats `attempt`, which offers the work at `path` once and returns why that has ended.
-    /// Pauses after an error, and after the application has dropped the work. `counter` learns of
+    /// Pauses after an error, and after the application has given back the work. `counter` learns of
     /// each failure that another member might avoid.
-    pub(super) async fn repeat<F>(
+    pub(super) async fn repeat<F, E: Into<WorkEnd>>(
         &self,
         path: &str,
         mut counter: Option<FailureCounter>,
         mut attempt: impl FnMut() -> F,
     ) where
-        F: Future<Output = Result<LossReason>>,
+        F: Future<Output = Result<E>>,
     {
         let mut backoff = TaskBackoff::new(&self.zk, path);
         // Work that fails on all members moves among them more and more slowly.
         let declines = counter
             .as_ref()
             .map_or(0, |counter| counter.earlier_declines);
-        let mut pause = doubled_pause(PAUSE_MIN, declines, PAUSE_MAX);
+        let mut restart_backoff = RestartBackoff::after_restarts(declines);
         // While this is set, the stream is stale.
         let mut failure = None;
         loop {
             let started_at = now();
-            let mut running = pin!(attempt());
+            let mut running = pin!(attempt().map_ok(E::into));
             let early_end = timeout(RECOVERED_AFTER, &mut running).await;
             drop(failure.take());
             let end = match early_end {
                 Ok(end) => end,
                 Err(_) => running.await,
             };
-            if now() - started_at > RESET_PAUSE_AFTER {
-                pause = PAUSE_MIN;
-            }
 
             let is_local_failure = match &end {
-                Ok(reason) => *reason == LossReason::Released,
+                Ok(end) => *end == WorkEnd::Failed,
                 Err(error) => error.kind() == Some(&ErrorKind::NoAuth),
             };
             if is_local_failure && let Some(counter) = &mut counter {
@@ -201,11 +225,10 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
             }
 
             match end {
-                Ok(LossReason::Released) => {
-                    sleep(pause).await;
-                    pause = PAUSE_MAX.min(pause * 2);
+                Ok(WorkEnd::Failed | WorkEnd::Finished) => {
+                    sleep(restart_backoff.next_pause(started_at)).await;
                 }
-                Ok(_) => {}
+                Ok(WorkEnd::Lost) => {}
                 Err(error) => {
                     failure = Some(Arc::clone(&self.health.failures));
                     if let Err(error) = backoff.pause(error).await {
@@ -217,13 +240,6 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
         }
     }
 }
-
-/// The pause before dropped work returns grows within these limits.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
-
-/// After work has run for this time, the pauses begin again with the shortest one.
-const RESET_PAUSE_AFTER: Duration = Duration::from_secs(60);
 
 /// A healthy attempt may wait forever. After this time, the failure before it no longer counts.
 const RECOVERED_AFTER: Duration = Duration::from_secs(1);

@@ -4,6 +4,7 @@ mod assignment;
 mod declines;
 mod guard_stream;
 mod lease;
+mod member_handlers;
 mod member_record;
 mod partitioner;
 mod pool;
@@ -33,5 +34,8 @@ options! {
         /// Sets how long a member waits after a change before it takes or gives back work. So
         /// several changes within a short time move the work only once. Default: `1s`.
         settle(Duration): Duration = Duration::from_secs(1), as "humantime_serde";
+        /// Sets how long a handler of `run` may continue after a shutdown or a rebalance has
+        /// begun. It keeps its work meanwhile. Default: zero, so the work moves at once.
+        shutdown_grace(Duration): Duration = Duration::ZERO, as "humantime_serde";
     }
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::warn;
+use tracing::{Span, info_span, warn};
 use zk_client::__private::AclRule;
 use zk_client::{AsHandle, Handle};
 
@@ -28,10 +28,14 @@ use super::WorkOptions;
 use super::assignment::{assign_evenly, assign_round_robin};
 use super::declines::FailureCounter;
 use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
+use super::member_handlers::run_handlers;
 use super::member_record::ItemsDigest;
 use super::worker_group::WorkerGroup;
 use crate::error::{Error, Result};
 use crate::guard::guard;
+use crate::guard::held_nodes::HeldNodes;
+use crate::guard::term::Recall;
+use crate::job::{HandlerGuard, JobError, Shutdown};
 use crate::layout::{Layout, LockKind, child_path};
 use crate::lock::lock_queue::LockQueue;
 use crate::resource::Resource;
@@ -48,16 +52,18 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// members log warnings. For a set that changes, use a [`TaskPool`](crate::TaskPool).
 ///
 /// ```
-/// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
+/// # use zk_recipes::{tasks::*, *};
 /// # zk_testkit::run_example(async |zk, _| {
-/// let options = WorkOptions::default().settle(Duration::ZERO);
-/// let partitioner = Partitioner::with_options(&zk, "/import", ["orders", "customers"], options);
-/// let mut partitions = partitioner.join("host-1");
-/// while let Some(partition) = partitions.next().await.transpose()? {
-///     // Another member can begin when the partition is dropped.
-///     tokio::spawn(async move { partition.run(async { /* work on its item */ }).await });
-/// #   break;
+/// # let shutdown = async {};
+/// async fn import(partition: PartitionGuard) -> Result<(), JobError> {
+///     loop {
+///         println!("importing new {}", partition.item());
+///         tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+///     }
 /// }
+///
+/// let partitioner = Partitioner::new(&zk, "/import", ["orders", "customers"]);
+/// partitioner.run("host-1", shutdown, import).await?;
 /// # Ok(()) });
 /// ```
 #[derive(Debug, Clone)]
@@ -97,11 +103,49 @@ impl Partitioner {
         }
     }
 
-    /// Joins as a member until the returned value is dropped. The id must be unique. If two clients
-    /// use the same id, the newest client replaces the other one. If the path, the id or an item is
-    /// invalid, the stream returns an error.
+    /// Joins as a member until the future `shutdown` completes, and runs `handler` for each item of
+    /// this member. Each call is a task with the tracing span `partition`. The next member gets the
+    /// item only after that task has ended.
+    ///
+    /// The id must be unique. If two clients use the same id, the newest replaces the other one.
+    ///
+    /// | The handler | Then the item |
+    /// |---|---|
+    /// | returns `Ok` | restarts after a backoff of 50 ms to 10 s |
+    /// | returns an error, or panics | does the same, and moves on after three such failures |
+    /// | returns [`JobError::retry_after`] | also waits for that delay, unless it is rebalanced |
+    /// | returns [`JobError::snooze`] | does the same, but has not failed |
+    /// | loses the item | restarts on one of the members, and the handler is dropped |
+    ///
+    /// For a shutdown or a rebalance, the handler can await [`stopping`](crate::Term::stopping),
+    /// and gets [`shutdown_grace`](WorkOptions::shutdown_grace). After a shutdown, this call
+    /// returns at most 3 s after the grace, even without a connection. It waits longer only for a
+    /// handler that blocks its thread.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`] for an invalid path, id, item or option. [`Error::Client`] if the
+    /// client is closed. After any other error, this logs a warning and tries again.
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the handlers without a grace, and then gives back their items.
+    pub async fn run<F>(
+        &self,
+        id: &str,
+        shutdown: impl Future,
+        handler: impl FnMut(PartitionGuard) -> F,
+    ) -> Result<()>
+    where
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        let (signal, shutdown) = (shutdown, Shutdown::new(self.options.shutdown_grace));
+        let work = run_handlers(&self.zk, self.start_member(id), &shutdown, handler);
+        shutdown.supervise(&self.path, signal, work).await
+    }
+
+    /// The lower level of [`run`](Self::run): joins as a member until the returned value is
+    /// dropped. If the path, the id or an item is invalid, the stream returns an error.
     pub fn join(&self, id: &str) -> Partitions {
-        let (guards, health) = spawn_member(&self.zk, self.start_member(id));
+        let (guards, health) = spawn_member(&self.zk, self.start_member(id), Recall::EndTerm);
         Partitions::new(guards, health)
     }
 
@@ -141,7 +185,10 @@ guard_stream! {
 }
 
 guard! {
-    /// An item of a [`Partitioner`] that belongs to this member. Its [`Term`](crate::Term) ends
+    /// An item of a [`Partitioner`] that belongs to this member. In a handler of
+    /// [`run`](Partitioner::run), dropping it has no effect, and releasing it fails the handler.
+    ///
+    /// If it comes from [`join`](Partitioner::join), its [`Term`](crate::Term) ends
     /// with [`LossReason::Recalled`](crate::LossReason::Recalled) when another member should have
     /// the item. The other member gets the item when this value is dropped, so first stop the work
     /// and save its state. Until then, [`Term::commit`](crate::Term::commit) still succeeds.
@@ -167,6 +214,19 @@ impl PartitionGuard {
     #[must_use]
     pub fn item(&self) -> &str {
         &self.1
+    }
+}
+
+impl HandlerGuard for PartitionGuard {
+    fn tracing_span(&self) -> Span {
+        info_span!(
+            target: "zk_recipes", "partition",
+            zk.path = self.path(), zk.token = %self.token(), item = self.item(),
+        )
+    }
+
+    fn take_nodes(&mut self) -> HeldNodes {
+        self.0.take_nodes()
     }
 }
 

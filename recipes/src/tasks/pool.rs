@@ -22,9 +22,12 @@ use zk_client::{AsHandle, ErrorKind, Handle, Node, Txn, TxnResult};
 
 use super::WorkOptions;
 use super::guard_stream::{guard_stream, spawn_member};
+use super::member_handlers::run_handlers;
 use super::pool_member::PoolMember;
 use super::task::{Task, TaskGuard, TaskPaths};
 use crate::error::{Error, Result, is_applied, is_write_conflict};
+use crate::guard::term::Recall;
+use crate::job::{JobError, Shutdown};
 use crate::layout::json::set_fields;
 use crate::layout::{child_path, is_reserved_name};
 use crate::lock::lock_queue::LockQueue;
@@ -42,21 +45,18 @@ const CONCURRENT_READS_MAX: usize = 32;
 /// last saved position.
 ///
 /// ```
-/// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
+/// # use zk_recipes::{tasks::*, *};
 /// # zk_testkit::run_example(async |zk, _| {
-/// async fn copy(task: &TaskGuard) -> zk_recipes::Result<()> {
+/// # let shutdown = async {};
+/// async fn copy(task: TaskGuard) -> Result<(), JobError> {
 ///     println!("{}: continuing after {:?}", task.name(), task.position());
-///     task.save("41").await
+///     task.save("41").await?;
+///     Ok(())
 /// }
 ///
-/// let pool = TaskPool::with_options(&zk, "/copy", WorkOptions::default().settle(Duration::ZERO));
+/// let pool = TaskPool::new(&zk, "/copy");
 /// pool.publish("orders", &Task::new("from A to B")).await?;
-/// let mut tasks = pool.join("host-1");
-/// while let Some(task) = tasks.next().await.transpose()? {
-///     // The next worker can begin when the guard is dropped.
-///     tokio::spawn(async move { task.try_run(copy(&task)).await });
-/// #   break;
-/// }
+/// pool.run("host-1", shutdown, copy).await?;
 /// # Ok(()) });
 /// ```
 #[derive(Debug, Clone)]
@@ -322,11 +322,37 @@ impl TaskPool {
         }))
     }
 
-    /// Joins as a member until the returned value is dropped. The id must be unique. If two clients
-    /// use the same id, the newest client replaces the other one. If the path or the id is invalid,
-    /// the stream returns an error.
+    /// Joins as a member until the future `shutdown` completes, and runs `handler` for each task of
+    /// this member. Each call is a task of the runtime, with the tracing span `task`.
+    ///
+    /// The rules of [`Partitioner::run`](crate::Partitioner::run) apply. So a task restarts from
+    /// its saved position even after `Ok`, until you [pause](Self::pause) or
+    /// [remove](Self::remove) it. These calls and a [changed](Self::publish) task end the handler
+    /// as a rebalance does.
+    ///
+    /// # Errors
+    /// As [`Partitioner::run`](crate::Partitioner::run).
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the handlers without a grace, and then gives back their tasks.
+    pub async fn run<F>(
+        &self,
+        id: &str,
+        shutdown: impl Future,
+        handler: impl FnMut(TaskGuard) -> F,
+    ) -> Result<()>
+    where
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        let (signal, shutdown) = (shutdown, Shutdown::new(self.options.shutdown_grace));
+        let work = run_handlers(&self.zk, PoolMember::start(self, id), &shutdown, handler);
+        shutdown.supervise(&self.path, signal, work).await
+    }
+
+    /// The lower level of [`run`](Self::run): joins as a member until the returned value is
+    /// dropped. If the path or the id is invalid, the stream returns an error.
     pub fn join(&self, id: &str) -> Tasks {
-        let (guards, health) = spawn_member(&self.zk, PoolMember::start(self, id));
+        let (guards, health) = spawn_member(&self.zk, PoolMember::start(self, id), Recall::EndTerm);
         Tasks::new(guards, health)
     }
 

@@ -26,11 +26,11 @@ use zk_client::Stat;
 use super::TaskPool;
 use super::assignment::{assign_evenly, assign_successors};
 use super::declines::Declines;
-use super::guard_stream::{GuardSender, Member};
+use super::guard_stream::{GuardSender, Member, WorkEnd};
 use super::task::{Standby, Task, TaskGuard, TaskPaths};
 use super::worker_group::WorkerGroup;
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
-use crate::error::{Error, LossReason, Result};
+use crate::error::{Error, Result};
 use crate::layout::LockKind;
 use crate::lock::lock_queue::{LockQueue, wait_for_children};
 use crate::support::arguments::check_path;
@@ -266,7 +266,7 @@ struct TaskCandidate {
 
 impl TaskCandidate {
     /// Wins the election, and offers the task for one term.
-    async fn offer_task(mut self, sender: &GuardSender<TaskGuard>) -> Result<LossReason> {
+    async fn offer_task(mut self, sender: &GuardSender<TaskGuard>) -> Result<WorkEnd> {
         // Members on standby must queue behind the worker.
         let own_id = self.own_id.clone();
         self.wait_for_other_worker_or(|assignment| assignment.worker == own_id)
@@ -282,7 +282,7 @@ impl TaskCandidate {
 
         let Some((guard, stat)) = TaskGuard::load_task(elected, &self.paths).await? else {
             wait_for_next_assignment(&mut self.assignments).await;
-            return Ok(LossReason::Recalled);
+            return Ok(WorkEnd::Lost);
         };
 
         let task = guard.task().clone();
@@ -292,7 +292,7 @@ impl TaskCandidate {
         tokio::select! {
             biased;
             waited = self.wait_for_other_worker_or(is_changed) => {
-                waited.map(|()| LossReason::Recalled)
+                waited.map(|()| WorkEnd::Lost)
             }
             end = sender.offer_until_end(guard) => Ok(end),
         }

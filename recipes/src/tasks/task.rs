@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
-use tracing::warn;
+use tracing::{Span, info_span, warn};
 use zk_client::{Handle, IntoData, Stat, Txn};
 use zk_proto::path::parent_of;
 
@@ -15,6 +15,7 @@ use crate::error::{Error, LossReason, Result, is_write_conflict};
 use crate::guard::guard;
 use crate::guard::held_nodes::HeldNodes;
 use crate::guard::term::Term;
+use crate::job::HandlerGuard;
 use crate::support::attempts::{Attempt, RetryExt, repeat};
 
 /// Determines which members of a [`TaskPool`](crate::TaskPool) stand by for a task, so that they
@@ -100,7 +101,10 @@ pub(super) struct TaskPaths {
 }
 
 guard! {
-    /// A task on which this member works. Its [`Term`] ends with
+    /// A task on which this member works. In a handler of [`run`](crate::TaskPool::run), dropping
+    /// it has no effect, and releasing it fails the handler.
+    ///
+    /// If it comes from [`join`](crate::TaskPool::join), its [`Term`] ends with
     /// [`LossReason::Recalled`](crate::LossReason::Recalled) when another member should work on the
     /// task, or when the task is changed, paused or removed. The next worker begins when this value
     /// is dropped, so stop the work first. Until then, [`save`](Self::save) still succeeds.
@@ -170,6 +174,19 @@ impl RunningTask {
             Err(error) if is_write_conflict(&error) => Ok(Attempt::Conflict),
             Err(error) => Err(error.into()),
         }
+    }
+}
+
+impl HandlerGuard for TaskGuard {
+    fn tracing_span(&self) -> Span {
+        info_span!(
+            target: "zk_recipes", "task",
+            zk.path = self.path(), zk.token = %self.token(), name = self.name(),
+        )
+    }
+
+    fn take_nodes(&mut self) -> HeldNodes {
+        self.0.take_nodes()
     }
 }
 

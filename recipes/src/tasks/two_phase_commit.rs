@@ -40,7 +40,7 @@ use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
 use crate::error::{Error, LossReason, Result, is_write_conflict};
 use crate::guard::held_nodes::HeldNodes;
-use crate::guard::term::{RecallTermOnDrop, Term};
+use crate::guard::term::{Recall, RecallTermOnDrop, Term};
 use crate::layout::json::set_fields;
 use crate::layout::{LockKind, child_path};
 use crate::lock::lock_queue::LockQueue;
@@ -206,7 +206,7 @@ impl TwoPhaseCommit {
     /// Votes for a site until the returned value is dropped. If several clients join for the same
     /// site, one of them votes and the others stand by.
     pub fn join(&self, site: &str) -> Proposals {
-        let (guards, health) = spawn_member(&self.zk, self.start_voter(site));
+        let (guards, health) = spawn_member(&self.zk, self.start_voter(site), Recall::EndTerm);
         Proposals::new(guards, health)
     }
 
@@ -500,7 +500,7 @@ impl SiteVoter {
     /// Wins the election of the site, and offers its proposals for one term.
     async fn lead_site(mut self, sender: Arc<GuardSender<Proposal>>) -> Result<LossReason> {
         let elected = Arc::new(self.election.acquire(LockKind::Latch).await?);
-        let recall = RecallTermOnDrop::new(elected.term());
+        let recall = RecallTermOnDrop::new(elected.term(), Recall::EndTerm);
         self.commit.zk = elected.session().until_answered();
         let leader = Arc::new(SiteLeader {
             voter: self,

@@ -17,7 +17,7 @@
 )]
 
 use std::fmt::Display;
-use std::ops::{ControlFlow, Deref};
+use std::ops::Deref;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -147,9 +147,9 @@ async fn hold_worker_id(zk: &Client) -> Result<()> {
 
 async fn hold_leadership(zk: &Client, id: &str) -> Result<()> {
     let selector = LeaderSelector::new(zk, "/selector", id);
-    let leading = selector.run(|term| async move {
-        report_term("selector", &term).await;
-        ControlFlow::<()>::Continue(())
+    let leading = selector.run(std::future::pending::<()>(), |leader| async move {
+        report_term("selector", &leader).await;
+        Ok(())
     });
     Ok(leading.await?)
 }

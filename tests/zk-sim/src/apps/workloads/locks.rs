@@ -1,13 +1,15 @@
 //! Recipes that give something to a limited number of holders.
 
 use std::future::poll_fn;
-use std::ops::ControlFlow;
 use std::pin::pin;
 use std::time::Duration;
 
+use zk_recipes::election::LeaderGuard;
 use zk_recipes::simulation::with_random_seed;
 use zk_recipes::tasks::TimeLeaseOptions;
-use zk_recipes::{LeaderSelector, MultiLock, RwLock, Semaphore, Term, TimeLease, WorkerIds};
+use zk_recipes::{
+    JobError, LeaderSelector, MultiLock, RwLock, Semaphore, Term, TimeLease, WorkerIds,
+};
 
 use crate::apps::task::AppTask;
 use crate::apps::{CLOCK_SKEW_MAX, HeldResource};
@@ -95,26 +97,27 @@ pub(super) async fn use_multi_lock(mut task: AppTask) {
 }
 
 pub(super) async fn use_leader_selector(mut task: AppTask) {
-    let selector = LeaderSelector::new(&task.zk, SELECTOR_PATH, task.app.to_string());
     while task.wait_think_time().await {
-        let mut candidate = task.fork();
-        let leading = selector.run(move |term| {
-            let mut leader = candidate.fork();
-            async move {
-                leader
-                    .hold(
-                        &[HeldResource::exclusive(SELECTOR_PATH, term.token())],
-                        &term,
-                    )
-                    .await;
-                if leader.journal.is_finish_requested() || leader.random.chance(500) {
-                    ControlFlow::Break(())
-                } else {
-                    ControlFlow::Continue(())
-                }
-            }
-        });
+        let grace = task.random.exponential_delay(task.think_time / 2);
+        let selector = LeaderSelector::new(&task.zk, SELECTOR_PATH, task.app.to_string())
+            .with_shutdown_grace(grace);
+        let (mut candidate, mut operator) = (task.fork(), task.fork());
+        let shutdown =
+            async move { while operator.wait_think_time().await && operator.random.chance(700) {} };
+        let leading = selector.run(shutdown, move |leader| lead(candidate.fork(), leader));
         task.wait_or_give_up("selector", leading).await;
+    }
+}
+
+async fn lead(mut task: AppTask, leader: LeaderGuard) -> Result<(), JobError> {
+    let resource = HeldResource::exclusive(SELECTOR_PATH, leader.token());
+    task.hold(&[resource], &leader).await;
+    if task.journal.is_finish_requested() {
+        leader.stopping().await;
+    }
+    match task.draw_mishap(300) {
+        true => Err("a mishap".into()),
+        false => Ok(()),
     }
 }
 

@@ -1,9 +1,11 @@
 //! Partitions and tasks, which the applications divide among themselves.
 
+use std::future::pending;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use tokio::time::sleep;
-use zk_recipes::tasks::{Standby, Task, TaskGuard, WorkOptions};
+use zk_recipes::tasks::{PartitionGuard, Standby, Task, TaskGuard, WorkOptions};
 use zk_recipes::{Partitioner, TaskPool, Term};
 
 use crate::apps::task::AppTask;
@@ -28,15 +30,25 @@ pub(crate) enum WorkReport {
     Saved(String, i64, u64),
 }
 
+/// Half of the members use `run`, and the others use `join`.
 pub(super) async fn use_partitioner(mut task: AppTask) {
     let partitioner = Partitioner::with_options(&task.zk, PARTITIONER_PATH, WORK_NAMES, options());
-    let mut partitions = partitioner.join(&task.draw_member_id());
+    let id = task.draw_member_id();
     task.report(AppReport::Work(PARTITIONER_PATH, WorkReport::Joined));
-    while let Some(guard) = task.expect_item("partitions", partitions.next().await) {
-        task.spawn_background(|task| async move {
-            hold_until_lost(task, PARTITIONER_PATH, guard.item(), &guard).await;
-        });
+    if task.random.chance(500) {
+        let handler = |guard| work_on_partition(task.fork(), guard).map(Ok);
+        let result = partitioner.run(&id, pending::<()>(), handler).await;
+        task.expect_item("partitions", Some(result));
+        return;
     }
+    let mut partitions = partitioner.join(&id);
+    while let Some(guard) = task.expect_item("partitions", partitions.next().await) {
+        task.spawn_background(|task| work_on_partition(task, guard));
+    }
+}
+
+async fn work_on_partition(task: AppTask, guard: PartitionGuard) {
+    hold_until_lost(task, PARTITIONER_PATH, guard.item(), &guard).await;
 }
 
 pub(super) fn start_task_pool(task: &mut AppTask) {
@@ -69,14 +81,23 @@ async fn publish_tasks(mut task: AppTask, pool: TaskPool) {
 }
 
 async fn work_on_tasks(mut task: AppTask, pool: TaskPool) {
-    let mut guards = pool.join(&task.draw_member_id());
+    let id = task.draw_member_id();
     task.report(AppReport::Work(TASK_POOL_PATH, WorkReport::Joined));
-    while let Some(guard) = task.expect_item("tasks", guards.next().await) {
-        task.spawn_background(|mut task| async move {
-            let holding = hold_until_lost(task.fork(), TASK_POOL_PATH, guard.name(), &guard);
-            futures::join!(holding, save_positions(task, &guard));
-        });
+    if task.random.chance(500) {
+        let handler = |guard| work_on_task(task.fork(), guard).map(Ok);
+        let result = pool.run(&id, pending::<()>(), handler).await;
+        task.expect_item("tasks", Some(result));
+        return;
     }
+    let mut guards = pool.join(&id);
+    while let Some(guard) = task.expect_item("tasks", guards.next().await) {
+        task.spawn_background(|task| work_on_task(task, guard));
+    }
+}
+
+async fn work_on_task(mut task: AppTask, guard: TaskGuard) {
+    let holding = hold_until_lost(task.fork(), TASK_POOL_PATH, guard.name(), &guard);
+    futures::join!(holding, save_positions(task, &guard));
 }
 
 /// Saves growing positions. The last attempt follows the end of the term, to test the fence.
@@ -109,6 +130,10 @@ async fn hold_until_lost(task: AppTask, path: &'static str, name: &str, term: &T
         path,
         WorkReport::Began(name.into(), resource.token),
     ));
+    let _ended = ReportOnDrop {
+        task: &task,
+        report: AppReport::Work(path, WorkReport::Ended(name.into(), resource.token)),
+    };
     let work = async {
         loop {
             task.report(AppReport::Holding(resource.clone()));
@@ -116,12 +141,22 @@ async fn hold_until_lost(task: AppTask, path: &'static str, name: &str, term: &T
         }
     };
     let _lost: Result<(), _> = term.run(work).await;
-    task.report(AppReport::Work(
-        path,
-        WorkReport::Ended(name.into(), resource.token),
-    ));
+}
+
+/// A recipe's `run` ends its handler by dropping it.
+struct ReportOnDrop<'a> {
+    task: &'a AppTask,
+    report: AppReport,
+}
+
+impl Drop for ReportOnDrop<'_> {
+    fn drop(&mut self) {
+        self.task.report(self.report.clone());
+    }
 }
 
 fn options() -> WorkOptions {
-    WorkOptions::default().settle(Duration::from_millis(200))
+    WorkOptions::default()
+        .settle(Duration::from_millis(200))
+        .shutdown_grace(REPORT_INTERVAL * 3)
 }

@@ -1,0 +1,148 @@
+//! One call of a handler, as a task of its own.
+
+use std::any::Any;
+use std::future::pending;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use futures::FutureExt;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{Instrument, warn};
+
+use super::{JobError, Shutdown};
+use crate::error::{LossReason, Lost};
+use crate::guard::term::Term;
+
+/// How one call of a handler has ended.
+#[derive(Debug)]
+pub(crate) enum AttemptEnd {
+    Done,
+    /// The handler has returned an error, has panicked, or has exceeded its time.
+    Failed(JobError),
+    /// Another instance may have the work.
+    Lost(Lost),
+    /// The end of the term was planned, and the handler has not finished.
+    Interrupted,
+}
+
+/// A handler that runs as a task of its own, while its term lasts. Dropping this value drops it.
+#[derive(Debug)]
+pub(crate) struct HandlerTask {
+    term: Term,
+    task: AbortOnDropHandle<AttemptEnd>,
+}
+
+impl HandlerTask {
+    /// Calls `handler`, and spawns its future on the current runtime and in the current span.
+    ///
+    /// `guard` holds `term`. The task shares it, because a handler that runs on another thread can
+    /// outlast its dropped caller for a moment.
+    pub(crate) fn spawn<F>(
+        term: &Term,
+        guard: Arc<dyn Send + Sync>,
+        handler: impl FnOnce() -> F,
+    ) -> Self
+    where
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        // The box hides the type, whose depth counts against the application's `recursion_limit`.
+        let work = finish_handler(call_application(|| handler().boxed()));
+        let task_term = term.observe();
+        let task = async move {
+            let _guard = guard;
+            AttemptEnd::from(task_term.run(work).await)
+        };
+        Self {
+            term: term.observe(),
+            task: AbortOnDropHandle::new(tokio::spawn(task.in_current_span())),
+        }
+    }
+
+    /// Waits until the task has ended. After a planned end, it gets the grace of `shutdown`. Only
+    /// the time limit of the term lets this return while the handler still blocks its thread.
+    pub(crate) async fn wait_for_end(self, shutdown: &Shutdown) -> AttemptEnd {
+        let Self { term, task } = self;
+        let _running = shutdown.track_handler();
+        let abort = task.abort_handle();
+        let interrupt = async {
+            let planned = term.wait_for_planned_end();
+            shutdown.token.run_until_cancelled(planned).await;
+            term.plan_end();
+            sleep(shutdown.grace).await;
+            abort.abort();
+            pending().await
+        };
+        let end = tokio::select! {
+            biased;
+            ended = task => ended.unwrap_or_else(|error| match error.try_into_panic() {
+                Ok(panic) => AttemptEnd::Failed(panic_error(&*panic)),
+                Err(_) => AttemptEnd::Interrupted,
+            }),
+            () = term.wait_for_time_limit() => AttemptEnd::from(Err(term.ended().await)),
+            end = interrupt => end,
+        };
+        match end {
+            AttemptEnd::Failed(error) if term.is_end_planned() => excuse_failure(&error),
+            end => end,
+        }
+    }
+}
+
+/// The request to stop may have caused this error, so it uses no attempt. Its delay still applies.
+fn excuse_failure(error: &JobError) -> AttemptEnd {
+    warn!(%error, "the handler has failed while it was stopping");
+    match error.advice.delay() {
+        Some(delay) => AttemptEnd::Failed(JobError::snooze(delay)),
+        None => AttemptEnd::Interrupted,
+    }
+}
+
+/// Calls a function of the application. A panic becomes an error.
+pub(crate) fn call_application<R>(function: impl FnOnce() -> R) -> Result<R, JobError> {
+    catch_unwind(AssertUnwindSafe(function)).map_err(|panic| panic_error(&*panic))
+}
+
+/// Waits for a handler whose call may have panicked. A panic becomes an error.
+pub(crate) async fn finish_handler(
+    started: Result<impl Future<Output = Result<(), JobError>>, JobError>,
+) -> Result<(), JobError> {
+    let result = AssertUnwindSafe(started?).catch_unwind().await;
+    result.map_err(|panic| panic_error(&*panic))?
+}
+
+/// Runs the work of a handler until it ends, its term ends, or a shutdown interrupts it.
+pub(crate) async fn run_attempt(
+    term: &Term,
+    shutdown: &Shutdown,
+    work: impl Future<Output = Result<(), JobError>>,
+) -> AttemptEnd {
+    let end_of_grace = async {
+        shutdown.token.cancelled().await;
+        sleep(shutdown.grace).await;
+    };
+    tokio::select! {
+        biased;
+        result = term.run(work) => result.into(),
+        () = end_of_grace => AttemptEnd::Interrupted,
+    }
+}
+
+impl From<Result<Result<(), JobError>, Lost>> for AttemptEnd {
+    fn from(result: Result<Result<(), JobError>, Lost>) -> Self {
+        match result {
+            Ok(Ok(())) => Self::Done,
+            Ok(Err(error)) => Self::Failed(error),
+            Err(lost) if lost.reason == LossReason::TimeOver => {
+                Self::Failed("the handler has exceeded its timeout".into())
+            }
+            Err(lost) => Self::Lost(lost),
+        }
+    }
+}
+
+fn panic_error(panic: &(dyn Any + Send)) -> JobError {
+    let text = panic.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+    format!("the handler has panicked: {}", text.unwrap_or("no message")).into()
+}

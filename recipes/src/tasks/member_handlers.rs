@@ -1,0 +1,66 @@
+//! Runs a handler for each partition or task of a member.
+//!
+//! This reads the same stream of guards as an application that calls `join`. The member restarts
+//! and declines the work, so a handler's result decides only how its guard is released.
+
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use tokio::time::timeout;
+use zk_client::Handle;
+
+use super::guard_stream::{Member, spawn_member};
+use crate::error::Result;
+use crate::guard::term::Recall;
+use crate::job::{
+    AttemptEnd, GuardedHandler, HandlerGuard, JobError, Shutdown, release_after_handler,
+};
+
+/// Stays a member until the shutdown, and then waits for the running handlers.
+pub(super) async fn run_handlers<M: Member<Guard: HandlerGuard>, F>(
+    zk: &Handle,
+    member: Result<M>,
+    shutdown: &Shutdown,
+    mut handler: impl FnMut(M::Guard) -> F,
+) -> Result<()>
+where
+    F: Future<Output = Result<(), JobError>> + Send + 'static,
+{
+    let (guards, _) = spawn_member(zk, member, Recall::PlanEnd);
+    let mut guards = guards.boxed();
+    let mut running = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            biased;
+            () = shutdown.token.cancelled() => break,
+            Some(()) = running.next() => {}
+            Some(guard) = guards.next() => {
+                let handler = GuardedHandler::spawn(guard?, &mut handler);
+                running.push(release_after_end(handler, shutdown).boxed());
+            }
+        }
+    }
+    // The member leaves first, so that the others already wait when a handler ends.
+    drop(guards);
+    running.collect::<()>().await;
+    Ok(())
+}
+
+/// A release counts as a failure of the work, unless the end of the term is planned.
+async fn release_after_end(handler: GuardedHandler, shutdown: &Shutdown) {
+    let (end, held) = handler.wait_for_end(shutdown).await;
+    let term = held.term();
+    match end {
+        AttemptEnd::Done => term.plan_end(),
+        AttemptEnd::Failed(error) => {
+            // The guard is kept for the delay, so that no member on standby begins earlier.
+            if let Some(delay) = error.advice.delay() {
+                let _stopping = timeout(delay, term.stopping()).await;
+            }
+            if error.is_snooze() {
+                term.plan_end();
+            }
+        }
+        AttemptEnd::Lost(_) | AttemptEnd::Interrupted => {}
+    }
+    release_after_handler(held).await;
+}
