@@ -86,9 +86,10 @@ pub(crate) async fn run(servers: &str, id: &str, database_file: &str) -> Result<
 async fn run_jobs(shop: &Arc<Shop>, report: &CronJob, shutdown: &CancellationToken) -> Result<()> {
     let _shutdown_on_error = shutdown.drop_guard_ref();
     let send_receipt = |job| Arc::clone(shop).send_receipt(job);
+    let write_report = |run| Arc::clone(shop).write_report(run);
     tokio::try_join!(
         shop.receipts.run(shutdown.cancelled(), send_receipt),
-        report.run(shutdown.clone(), |run| shop.write_report(run)),
+        report.run(shutdown.cancelled(), write_report),
     )?;
     Ok(())
 }

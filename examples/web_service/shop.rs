@@ -87,7 +87,7 @@ impl Shop {
         Ok(())
     }
 
-    pub(crate) async fn write_report(&self, run: CronRun) -> Result<(), JobError> {
+    pub(crate) async fn write_report(self: Arc<Self>, run: CronRun) -> Result<(), JobError> {
         let time = run.scheduled_at().duration_since(UNIX_EPOCH)?.as_secs();
         let cents = self.database.write_report(time.try_into()?).await?;
         println!(

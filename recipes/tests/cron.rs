@@ -3,7 +3,7 @@
 
 use std::future::{pending, poll_fn};
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc as sync_channel};
 use std::time::{Duration, SystemTime};
 
 use futures::future::{join_all, ready};
@@ -83,7 +83,7 @@ impl Fleet {
             async { ended.await.expect("the test has dropped the attempt") }
         };
         let token = shutdown.clone();
-        let task = tokio::spawn(async move { job.run(token, handler).await });
+        let task = tokio::spawn(async move { job.run(token.cancelled(), handler).await });
         Instance {
             shutdown,
             task: AbortOnDropHandle::new(task),
@@ -259,7 +259,7 @@ async fn an_error_a_panic_and_work_max_each_fail_an_attempt() {
         .last_run
         .unwrap();
     assert_eq!(run.attempt, 3);
-    assert!(run.error.unwrap().contains("work_max"));
+    assert!(run.error.unwrap().contains("timeout"));
     assert_term_lost(&third.run.complete(b.zk.txn()).await);
 }
 
@@ -273,6 +273,56 @@ async fn a_shutdown_hands_the_run_over_without_using_up_an_attempt() {
     let second = fleet.next().await;
     assert_eq!((second.host, second.run.attempt()), ("b", 2));
     assert!(!first.run.is_held());
+}
+
+#[tokio::test]
+async fn an_error_after_the_request_to_stop_uses_no_attempt() {
+    let (_server, [a, b]) = start_with_proxied_clients().await;
+    let options = CronOptions::default().attempts_max(1);
+    let mut fleet = Fleet::new(options.shutdown_grace(DAY));
+    let (first, [instance, _second]) = fleet.start_due_job(&a.zk, &b.zk).await;
+    instance.shutdown.cancel();
+    or_timeout(first.run.stopping()).await;
+    first.run.commit(a.zk.txn()).await.unwrap();
+    first.end(Err("the report is incomplete".into()));
+    let second = fleet.next().await;
+    assert_eq!((second.host, second.run.attempt()), ("b", 2));
+}
+
+#[tokio::test]
+async fn another_instance_continues_after_the_timeout_of_a_handler_that_blocks_its_runtime() {
+    let (server, zk) = start_with_client().await;
+    make_due(&zk).await;
+    let options = CronOptions::default().retry_pause(Duration::ZERO);
+    let mut fleet = Fleet::new(options.clone());
+    let options = options.work_max(Duration::from_millis(500));
+    let schedule = Schedule::every(LONG_PERIOD).unwrap();
+    let job = CronJob::with_options(&connect_to(&server).await, PATH, "a", schedule, options);
+
+    let (unblock, unblocked) = sync_channel::channel::<()>();
+    let (begun_sender, begun) = oneshot::channel();
+    let thread = std::thread::spawn(move || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        let shutdown = CancellationToken::new();
+        let mut first = Some((begun_sender, unblocked, shutdown.clone().drop_guard()));
+        let handler = |run: CronRun| {
+            let (begun, unblocked, stop) = first.take().unwrap();
+            begun.send(run.observe()).unwrap();
+            async move {
+                let _stop = stop;
+                Ok(unblocked.recv()?)
+            }
+        };
+        let runtime = runtime.enable_all().build().unwrap();
+        runtime.block_on(job.run(shutdown.cancelled(), handler))
+    });
+    let blocked_term = or_timeout(begun).await.unwrap();
+    let _instance = fleet.start(&zk, "b", LONG_PERIOD);
+    let second = fleet.next().await;
+    assert_eq!((second.host, second.run.attempt()), ("b", 2));
+    blocked_term.fence(zk.txn()).await.unwrap_err();
+    drop(unblock);
+    thread.join().unwrap().unwrap();
 }
 
 #[tokio::test]
@@ -324,7 +374,7 @@ async fn the_clock_of_an_instance_does_not_matter() {
         let schedule = Schedule::every(SHORT_PERIOD).unwrap();
         let job = CronJob::new(&connect_to(&server).await, PATH, "host", schedule);
         let shutdown = CancellationToken::new();
-        let mut running = pin!(job.run(shutdown.clone(), |run| {
+        let mut running = pin!(job.run(shutdown.cancelled(), |run| {
             assert!(previous < run.scheduled_at() && run.scheduled_at() <= SystemTime::now());
             previous = run.scheduled_at();
             shutdown.cancel();
@@ -380,7 +430,7 @@ async fn a_thousand_idle_jobs_send_no_writes() {
     let jobs = Arc::new(Vec::from_iter((0..1000).map(new_job)));
     let running = Arc::clone(&jobs);
     let _task = AbortOnDropHandle::new(tokio::spawn(async move {
-        let run = |job| CronJob::run(job, CancellationToken::new(), |_| pending());
+        let run = |job| CronJob::run(job, pending::<()>(), |_| pending());
         join_all(Vec::from_iter(running.iter().map(run))).await;
     }));
     for job in jobs.iter() {
@@ -403,7 +453,7 @@ async fn other_data_at_the_path_stays() {
     assert!(matches!(job.status().await, Err(Error::Codec(_))));
     let log = record_warnings(async {
         tokio::select! {
-            result = job.run(CancellationToken::new(), |_| pending()) => panic!("{result:?}"),
+            result = job.run(pending::<()>(), |_| pending()) => panic!("{result:?}"),
             _ = client.proxy.wait_for_request(OpCode::DELETE) => {}
         }
     });

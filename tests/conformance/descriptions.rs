@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use futures::channel::mpsc;
 use futures::stream::LocalBoxStream;
 use futures::{StreamExt, TryStreamExt, future, stream};
-use zk_client::{CancellationToken, async_trait};
+use zk_client::async_trait;
 use zk_recipes::cache::Snapshot;
 use zk_recipes::config::ConfigOptions;
 use zk_recipes::cron::{CronOptions, CronRun};
@@ -136,7 +136,7 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
                 sender.unbounded_send(Ok(guard)).unwrap();
                 future::pending()
             };
-            let run = async move { job.run(CancellationToken::new(), handler).await };
+            let run = async move { job.run(future::pending::<()>(), handler).await };
             let errors = stream::once(run).try_filter_map(async |()| Ok(None));
             stream::select(guards, errors)
         })

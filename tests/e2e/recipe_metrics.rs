@@ -233,7 +233,7 @@ fn a_gauge_shows_when_a_scheduled_job_has_last_succeeded() {
         let schedule = zk_recipes::Schedule::every(Duration::from_millis(10));
         let job = zk_recipes::CronJob::new(&zk, "/job", "a", schedule.unwrap());
         let shutdown = CancellationToken::new();
-        let run_once = job.run(shutdown.clone(), |_| {
+        let run_once = job.run(shutdown.cancelled(), |_| {
             shutdown.cancel();
             std::future::ready(Ok(()))
         });

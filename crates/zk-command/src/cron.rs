@@ -103,7 +103,7 @@ pub(crate) async fn run(options: &GlobalOptions, args: &CronArgs) -> Result<u8> 
 
     let shutdown = CancellationToken::new();
     let (run_sender, runs) = mpsc::unbounded_channel();
-    let scheduling = job.run(shutdown.clone(), move |run| {
+    let scheduling = job.run(shutdown.cancelled(), move |run| {
         pass_run(run_sender.clone(), run)
     });
     let commands = async {

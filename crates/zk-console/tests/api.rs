@@ -440,7 +440,7 @@ async fn a_scheduled_job_is_shown_with_its_last_run() {
     let schedule = Schedule::every(Duration::from_millis(10)).unwrap();
     let job = CronJob::new(&zk, "/report", "host-1", schedule);
     let shutdown = zk_client::CancellationToken::new();
-    let run_once = job.run(shutdown.clone(), |_| {
+    let run_once = job.run(shutdown.cancelled(), |_| {
         shutdown.cancel();
         std::future::ready(Ok(()))
     });

@@ -19,7 +19,6 @@ mod status;
 
 use std::time::Duration;
 
-use tokio_util::sync::CancellationToken;
 use zk_client::__private::AclRule;
 use zk_client::{AsHandle, Handle};
 
@@ -72,7 +71,8 @@ impl CronOptions {
 ///
 /// - No scheduled time is completed twice, however the instances start and stop.
 /// - If an attempt fails or its instance dies, the run is repeated until a newer time is due.
-/// - Runs do not overlap. If several times were missed, only the latest one runs.
+/// - Runs do not overlap, unless a handler [blocks its thread](Self::run) beyond its timeout.
+/// - If several times were missed, only the latest one runs.
 /// - The ensemble's clock decides. The clocks of the instances may be wrong.
 ///
 /// It needs the permissions READ, WRITE and CREATE on its znode. Curator and kazoo have no such
@@ -84,7 +84,7 @@ impl CronOptions {
 /// let schedule = Schedule::every(Duration::from_millis(100))?;
 /// let job = CronJob::new(&zk, "/jobs/report", "host-1", schedule);
 /// let shutdown = CancellationToken::new();
-/// job.run(shutdown.clone(), |run| {
+/// job.run(shutdown.cancelled(), |run| {
 /// #   shutdown.cancel();
 ///     async move {
 ///         println!("the report for {:?}", run.scheduled_at());
@@ -136,12 +136,20 @@ impl CronJob {
     }
 
     /// Takes part in the job's election, and calls `handler` for each attempt while this instance
-    /// is elected. An error or a panic of the handler fails the attempt. The handler's future is
-    /// dropped if the run loses its guard.
+    /// is elected. The handler's future runs as a task of its own. `Ok` means that the run is
+    /// finished, and an error or a panic fails the attempt. The future is dropped if the run loses
+    /// its guard.
     ///
-    /// After `shutdown` is cancelled, no attempt begins. A running one gets
-    /// [`shutdown_grace`](CronOptions::shutdown_grace). After that it is dropped, and another
-    /// instance repeats it at once. This call returns at most 3 s later, even without a connection.
+    /// When `shutdown` completes, this instance stops waiting for the next attempt. A running
+    /// handler sees [`stopping`](crate::Term::stopping), and gets
+    /// [`shutdown_grace`](CronOptions::shutdown_grace). If it returns an error then, or is dropped
+    /// after the grace, another instance retries the run, and the attempt does not count. This call
+    /// returns at most 3 s after the grace and the end of the handler, even without a connection.
+    ///
+    /// A future that blocks its thread cannot be dropped. After [`work_max`](CronOptions::work_max),
+    /// its attempt still fails, and another instance continues. The blocked attempt is fenced, so
+    /// it can no longer [commit](crate::Term::commit), but its other work may overlap with later
+    /// attempts. `handler` itself must return its future without blocking.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for an invalid path or option.
@@ -152,19 +160,17 @@ impl CronJob {
     /// Dropping the future has the effect of a crash: a running attempt counts, and is repeated.
     pub async fn run<F>(
         &self,
-        shutdown: CancellationToken,
+        shutdown: impl Future,
         handler: impl FnMut(CronRun) -> F,
     ) -> Result<()>
     where
-        F: Future<Output = Result<(), JobError>>,
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
         check_path(&self.path)?;
         self.options.check()?;
         let (signal, shutdown) = (shutdown, Shutdown::new(self.options.shutdown_grace));
         let work = scheduler::run(self, &shutdown, handler);
-        shutdown
-            .supervise(&self.path, signal.cancelled(), work)
-            .await
+        shutdown.supervise(&self.path, signal, work).await
     }
 
     /// Reads the schedule that holds, the next time and the last run. Returns `None` before the

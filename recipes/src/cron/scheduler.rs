@@ -10,26 +10,33 @@
 //!
 //! An instance gives up its leadership after a failed attempt. So one broken instance does not use
 //! up the attempts of a run.
+//!
+//! During an attempt, a task beside the session owns the leadership. It waits for the handler's
+//! task, records the result, and resigns. So a handler that blocks its thread still gets its
+//! timeout, and another instance can continue.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt;
 use humantime::format_rfc3339;
 use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, Span, error, info_span, warn, warn_span};
 use zk_client::{Handle, Parents};
 
 use super::job_node::JobNode;
 use super::status::{CronStatus, DueAttempt};
 use super::{CronJob, CronRun, RunResult};
-use crate::election::LeaderLatch;
+use crate::election::{LeaderGuard, LeaderLatch};
 use crate::error::{Error, LossReason, Result};
 use crate::fencing_token::FencingToken;
 use crate::guard::term::{EndTermOnDrop, LossPolicy, NodeTerm, Term};
 use crate::job::metrics::{record_attempt, record_last_success, record_wait};
-use crate::job::{AttemptEnd, JobError, Shutdown, call_application, finish_handler, run_attempt};
+use crate::job::{AttemptEnd, HandlerTask, JobError, Shutdown};
 use crate::layout::{CRON_ELECTION, child_path};
 use crate::lock::options::LockOptions;
+use crate::queue::consumer::on_task_failure;
 use crate::resource::Resource;
 use crate::support::attempts::{RetryExt, TaskBackoff};
 use crate::support::clock::now;
@@ -44,7 +51,7 @@ pub(super) async fn run<F>(
     mut handler: impl FnMut(CronRun) -> F,
 ) -> Result<()>
 where
-    F: Future<Output = Result<(), JobError>>,
+    F: Future<Output = Result<(), JobError>> + Send + 'static,
 {
     let terms = async {
         let mut backoff = TaskBackoff::new(&job.zk, &job.path);
@@ -72,42 +79,59 @@ async fn campaign_and_lead<F>(
     handler: &mut impl FnMut(CronRun) -> F,
 ) -> Result<()>
 where
-    F: Future<Output = Result<(), JobError>>,
+    F: Future<Output = Result<(), JobError>> + Send + 'static,
 {
     let options = LockOptions::default().parents(Parents::Persistent);
     let directory = child_path(&job.path, CRON_ELECTION);
     let latch = LeaderLatch::with_options(&job.zk, directory, &*job.host, options);
-    let Some(guard) = shutdown.token.run_until_cancelled(latch.campaign()).await else {
+    let campaign = latch.campaign().boxed();
+    let Some(guard) = shutdown.token.run_until_cancelled(campaign).await else {
         return Ok(());
     };
-    let leader = ElectedInstance {
-        zk: job.zk.until_answered(),
-        job,
-        term: &*guard?,
-    };
+    let leader = Arc::new(ElectedInstance::new(job, guard?));
 
-    let wait = || leader.term.try_run(leader.wait_for_due_attempt());
+    let wait = || leader.term.try_run(leader.wait_for_due_attempt()).boxed();
     while let Some(next) = shutdown.token.run_until_cancelled(wait()).await {
         let (due, status) = next?;
-        let node = leader.write(|stored| stored.clone_from(&status)).await?;
-        let attempt = leader.run_attempt(due, &node, shutdown, handler);
-        if attempt.instrument(attempt_span(due, &node)).await? != Some(RunResult::Succeeded) {
+        let begin = leader.write(|stored| stored.clone_from(&status));
+        let node = begin.boxed().await?;
+        let span = attempt_span(due, &node).or_current();
+        let attempt = span.in_scope(|| RunningAttempt::start(&leader, due, node, &mut *handler))?;
+        let finish = attempt.finish(shutdown.clone()).instrument(span);
+        let task = AbortOnDropHandle::new(job.zk.session_runtime().spawn(finish));
+        let recorded = task.await.map_err(on_task_failure)?;
+        if recorded? != Some(RunResult::Succeeded) {
             break;
         }
     }
     Ok(())
 }
 
-/// The instance that is elected for a job.
-struct ElectedInstance<'a> {
+/// The instance that is elected for a job. The task of a handler shares it, so the leadership
+/// lasts until that task has ended, unless the instance [resigns](Self::resign).
+struct ElectedInstance {
     zk: Handle,
-    job: &'a CronJob,
-    term: &'a Term,
+    job: CronJob,
+    term: Term,
+    guard: Mutex<Option<LeaderGuard>>,
 }
 
-impl ElectedInstance<'_> {
+impl ElectedInstance {
+    fn new(job: &CronJob, guard: LeaderGuard) -> Self {
+        Self {
+            zk: job.zk.until_answered(),
+            job: job.clone(),
+            term: guard.observe(),
+            guard: Mutex::new(Some(guard)),
+        }
+    }
+
+    fn resign(&self) {
+        *self.guard.lock().unwrap_or_else(PoisonError::into_inner) = None;
+    }
+
     async fn write(&self, change: impl Fn(&mut CronStatus)) -> Result<JobNode> {
-        let node = JobNode::write(self.job, self.term, change).await?;
+        let node = JobNode::write(&self.job, &self.term, change).await?;
         if let Some(time) = node.status.last_success {
             record_last_success(&self.job.path, time);
         }
@@ -116,7 +140,7 @@ impl ElectedInstance<'_> {
 
     /// Returns the next attempt when it is due, and the status that shows it as running.
     async fn wait_for_due_attempt(&self) -> Result<(DueAttempt, CronStatus)> {
-        let job = self.job;
+        let job = &self.job;
         loop {
             // This write only reads the clock.
             let mut node = self.write(|_| {}).await?;
@@ -155,39 +179,6 @@ impl ElectedInstance<'_> {
         }
     }
 
-    /// Runs the attempt that `node` has recorded, and returns the recorded result.
-    async fn run_attempt<F>(
-        &self,
-        due: DueAttempt,
-        node: &JobNode,
-        shutdown: &Shutdown,
-        handler: &mut impl FnMut(CronRun) -> F,
-    ) -> Result<Option<RunResult>>
-    where
-        F: Future<Output = Result<(), JobError>>,
-    {
-        let path = &self.job.path;
-        if due.attempt == 1 {
-            let wait = node.time().duration_since(due.scheduled_at);
-            record_wait(path, wait.unwrap_or_default());
-        }
-        let (term, end_of_term) = self.begin_term(node)?;
-        let run = CronRun {
-            zk: self.zk.clone(),
-            term: term.observe(),
-            due,
-            node: node.clone(),
-        };
-        let work = async { finish_handler(call_application(|| handler(run))).await };
-        let end = run_attempt(&term, shutdown, work).await;
-        drop(end_of_term);
-
-        let duration = node.age();
-        let recorded = self.record_end(&end, node, duration).await;
-        record_attempt(path, metric_label(&end, &recorded), duration);
-        recorded
-    }
-
     /// Begins the term of an attempt. Its fence holds until the leader's next write.
     fn begin_term(&self, node: &JobNode) -> Result<(Term, EndTermOnDrop)> {
         let session = self.term.session();
@@ -209,7 +200,7 @@ impl ElectedInstance<'_> {
             node_term: part,
             reason: LossReason::Released,
         };
-        Ok((self.term.and(&term), end_of_term))
+        Ok((term, end_of_term))
     }
 
     /// Records the end of an attempt, unless a transaction has completed the run.
@@ -240,6 +231,63 @@ impl ElectedInstance<'_> {
             _ => {}
         }
         Ok(result)
+    }
+}
+
+/// An attempt whose handler has been called.
+struct RunningAttempt {
+    leader: Arc<ElectedInstance>,
+    /// The write that has begun the attempt.
+    node: JobNode,
+    task: HandlerTask,
+    end_of_term: EndTermOnDrop,
+}
+
+impl RunningAttempt {
+    /// Starts the handler for the attempt that `node` has recorded.
+    fn start<F>(
+        leader: &Arc<ElectedInstance>,
+        due: DueAttempt,
+        node: JobNode,
+        handler: impl FnOnce(CronRun) -> F,
+    ) -> Result<Self>
+    where
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        if due.attempt == 1 {
+            let wait = node.time().duration_since(due.scheduled_at);
+            record_wait(&leader.job.path, wait.unwrap_or_default());
+        }
+        let (term, end_of_term) = leader.begin_term(&node)?;
+        let run = CronRun {
+            zk: leader.zk.clone(),
+            term: leader.term.and(&term),
+            due,
+            node: node.clone(),
+        };
+        // The task reads the time limit from the first part of its term.
+        let task = HandlerTask::spawn(&term.and(&leader.term), leader.clone(), || handler(run));
+        Ok(Self {
+            leader: Arc::clone(leader),
+            node,
+            task,
+            end_of_term,
+        })
+    }
+
+    /// Waits for the handler, and returns the recorded result. Resigns unless it is a success.
+    async fn finish(self, shutdown: Shutdown) -> Result<Option<RunResult>> {
+        let (leader, node) = (&self.leader, &self.node);
+        let end = self.task.wait_for_end(&shutdown).await;
+        drop(self.end_of_term);
+
+        let duration = node.age();
+        let recorded = leader.record_end(&end, node, duration).await;
+        record_attempt(&leader.job.path, metric_label(&end, &recorded), duration);
+        if !matches!(recorded, Ok(Some(RunResult::Succeeded))) {
+            leader.resign();
+        }
+        recorded
     }
 }
 

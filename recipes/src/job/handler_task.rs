@@ -104,28 +104,11 @@ pub(crate) fn call_application<R>(function: impl FnOnce() -> R) -> Result<R, Job
 }
 
 /// Waits for a handler whose call may have panicked. A panic becomes an error.
-pub(crate) async fn finish_handler(
+async fn finish_handler(
     started: Result<impl Future<Output = Result<(), JobError>>, JobError>,
 ) -> Result<(), JobError> {
     let result = AssertUnwindSafe(started?).catch_unwind().await;
     result.map_err(|panic| panic_error(&*panic))?
-}
-
-/// Runs the work of a handler until it ends, its term ends, or a shutdown interrupts it.
-pub(crate) async fn run_attempt(
-    term: &Term,
-    shutdown: &Shutdown,
-    work: impl Future<Output = Result<(), JobError>>,
-) -> AttemptEnd {
-    let end_of_grace = async {
-        shutdown.token.cancelled().await;
-        sleep(shutdown.grace).await;
-    };
-    tokio::select! {
-        biased;
-        result = term.run(work) => result.into(),
-        () = end_of_grace => AttemptEnd::Interrupted,
-    }
 }
 
 impl From<Result<Result<(), JobError>, Lost>> for AttemptEnd {

@@ -10,8 +10,6 @@ mod shutdown;
 pub use error::JobError;
 pub(crate) use error::RetryAdvice;
 pub(crate) use guarded_handler::{GuardedHandler, HandlerGuard, release_after_handler};
-pub(crate) use handler_task::{
-    AttemptEnd, HandlerTask, call_application, finish_handler, run_attempt,
-};
+pub(crate) use handler_task::{AttemptEnd, HandlerTask, call_application};
 pub(crate) use restart_backoff::RestartBackoff;
 pub(crate) use shutdown::{SHUTDOWN_GRACE_DEFAULT, Shutdown};

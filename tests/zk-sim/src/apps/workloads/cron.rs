@@ -53,7 +53,7 @@ async fn run_instance(task: &mut AppTask, period: Duration) -> zk_recipes::Resul
 
     let shutdown = CancellationToken::new();
     let mut instance = task.fork();
-    let running = job.run(shutdown.clone(), move |run| {
+    let running = job.run(shutdown.cancelled(), move |run| {
         handle_run(instance.fork(), run)
     });
     let stop = async {
