@@ -343,6 +343,28 @@ async fn the_latest_time_runs_once_after_a_long_run() {
 }
 
 #[tokio::test]
+async fn a_run_that_outlasts_the_next_time_warns_once() {
+    let server = start_server_on_real_clock().await;
+    let zk = connect_to(&server).await;
+    let mut fleet = Fleet::new(CronOptions::default());
+    let log = record_warnings(async {
+        let _instance = fleet.start(&zk, "a", SHORT_PERIOD);
+        let _hanging = fleet.next().await;
+        for _ in 0..3 {
+            zk.sync("/").await.unwrap();
+            skip_time(2 * SHORT_PERIOD);
+        }
+    });
+    let log = log.await;
+    assert_eq!(
+        log.matches("outlasted the job's next time").count(),
+        1,
+        "{log}"
+    );
+    assert!(log.contains(PATH), "{log}");
+}
+
+#[tokio::test]
 async fn a_time_beyond_the_starting_deadline_is_skipped_and_logged() {
     use_test_runtime();
     let (server, zk) = start_with_client().await;

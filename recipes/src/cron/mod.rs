@@ -72,6 +72,7 @@ impl CronOptions {
 /// - No scheduled time is completed twice, however the instances start and stop.
 /// - If an attempt fails or its instance dies, the run is repeated until a newer time is due.
 /// - Runs do not overlap, unless a handler [blocks its thread](Self::run) beyond its timeout.
+/// - A run that outlasts the next time logs a warning.
 /// - If several times were missed, only the latest one runs.
 /// - The ensemble's clock decides. The clocks of the instances may be wrong.
 ///

@@ -15,6 +15,8 @@
 //! task, records the result, and resigns. So a handler that blocks its thread still gets its
 //! timeout, and another instance can continue.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -278,7 +280,11 @@ impl RunningAttempt {
     /// Waits for the handler, and returns the recorded result. Resigns unless it is a success.
     async fn finish(self, shutdown: Shutdown) -> Result<Option<RunResult>> {
         let (leader, node) = (&self.leader, &self.node);
-        let end = self.task.wait_for_end(&shutdown).await;
+        let end = tokio::select! {
+            biased;
+            end = self.task.wait_for_end(&shutdown) => end,
+            never = warn_at_next_time(node) => match never {},
+        };
         drop(self.end_of_term);
 
         let duration = node.age();
@@ -289,6 +295,19 @@ impl RunningAttempt {
         }
         recorded
     }
+}
+
+/// Logs one warning when the next time is due, for the attempt that `node` has begun.
+async fn warn_at_next_time(node: &JobNode) -> Infallible {
+    if let Some(next_time) = node.status.next_time {
+        sleep(next_time.duration_since(node.time()).unwrap_or_default()).await;
+        warn!(
+            next_time = %format_rfc3339(next_time),
+            "the run has outlasted the job's next time, and no other run begins until it ends; \
+             if it hangs, restart this instance and set a timeout",
+        );
+    }
+    pending().await
 }
 
 fn attempt_span(due: DueAttempt, node: &JobNode) -> Span {
