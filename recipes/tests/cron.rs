@@ -25,6 +25,7 @@ use crate::common::{
 use crate::warnings::record_warnings;
 
 const PATH: &str = "/job";
+const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
 /// No test sees a time of this period pass. The first one is in the year 2066.
 const LONG_PERIOD: Duration = Duration::from_secs(35_000 * 86_400);
@@ -424,6 +425,53 @@ async fn a_job_in_the_future_warns_and_follows_its_reset() {
         fleet.next().await;
     });
     assert!(log.await.contains("zk set /job ''"));
+}
+
+/// Waits until an instance has begun to wait for the next time `count` times.
+async fn wait_for_watches(client: &ProxiedClient, count: usize) {
+    let watches = || {
+        client
+            .proxy
+            .frames()
+            .into_iter()
+            .filter(watches_job)
+            .count()
+    };
+    or_timeout(async {
+        while watches() < count {
+            client.wait_for_replies().await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_job_that_is_ahead_of_the_clock_reads_it_again_and_warns_once() {
+    let server = start_server_on_real_clock().await;
+    let client = ProxiedClient::connect(&server).await;
+    let fleet = Fleet::new(CronOptions::default());
+    write_status(&client.zk, DAY, "2090-01-01T00:00:00Z").await;
+    let _instance = fleet.start(&client.zk, "a", DAY);
+    let log = record_warnings(wait_for_watches(&client, 1)).await;
+    assert!(log.contains("servers' clock"), "{log}");
+    skip_time(MINUTE);
+    assert_eq!(record_warnings(wait_for_watches(&client, 2)).await, "");
+}
+
+#[tokio::test]
+async fn a_job_reads_the_clock_again_after_the_clock_has_gone_back() {
+    let server = start_server_on_real_clock().await;
+    let client = ProxiedClient::connect(&server).await;
+    let fleet = Fleet::new(CronOptions::default());
+    let _instance = fleet.start(&client.zk, "a", LONG_PERIOD);
+    wait_for_watches(&client, 1).await;
+    // The server's clock misses this minute. The write makes the job read that clock.
+    skip_time(MINUTE);
+    let status = client.zk.get(PATH).await.unwrap().data;
+    client.zk.set(PATH, status).await.unwrap();
+    wait_for_watches(&client, 2).await;
+    skip_time(MINUTE);
+    wait_for_watches(&client, 3).await;
 }
 
 #[tokio::test]

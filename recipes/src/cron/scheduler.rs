@@ -18,7 +18,7 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
 use humantime::format_rfc3339;
@@ -45,6 +45,9 @@ use crate::support::clock::now;
 
 /// The clocks of two servers may differ by this much without a warning.
 const SERVER_SKEW_MAX: Duration = Duration::from_secs(5);
+
+/// How often the leader reads the servers' clock while that clock may be wrong.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Campaigns and leads until the shutdown, or until the client is closed.
 pub(super) async fn run<F>(
@@ -143,9 +146,12 @@ impl ElectedInstance {
     /// Returns the next attempt when it is due, and the status that shows it as running.
     async fn wait_for_due_attempt(&self) -> Result<(DueAttempt, CronStatus)> {
         let job = &self.job;
+        // This write only reads the clock.
+        let read_clock = || self.write(|_| {});
+        let first = read_clock().await?;
+        let mut node = first.clone();
+        let mut has_warned = false;
         loop {
-            // This write only reads the clock.
-            let mut node = self.write(|_| {}).await?;
             let mut status = node.status.clone();
             if let Some(due) = status.advance(&job.schedule, &job.options, &job.host, node.time()) {
                 return Ok((due, status));
@@ -153,32 +159,45 @@ impl ElectedInstance {
             if status != node.status {
                 node = self.write(|stored| stored.clone_from(&status)).await?;
             }
-            self.warn_if_ahead_of_clock(&node);
+            let distant_time = self.time_ahead_of_clock(&node);
+            if let Some(next_time) = distant_time
+                && !has_warned
+            {
+                self.warn_about_clock(next_time, &node);
+                has_warned = true;
+            }
 
-            let left = status.next_event_time().map_or(Duration::MAX, |time| {
+            let mut left = status.next_event_time().map_or(Duration::MAX, |time| {
                 time.duration_since(node.time()).unwrap_or_default()
             });
+            let has_clock_gone_back = node.time() + SERVER_SKEW_MAX < first.time() + first.age();
+            if distant_time.is_some() || has_clock_gone_back {
+                // No event reports the correction of a clock.
+                left = left.min(CLOCK_POLL_INTERVAL);
+            }
             tokio::select! {
                 biased;
                 () = sleep(left) => {}
                 changed = node.wait_for_change(&self.zk) => changed?,
             }
+            node = read_clock().await?;
         }
     }
 
-    fn warn_if_ahead_of_clock(&self, node: &JobNode) {
+    /// Returns the recorded next time, if the clock and the schedule give an earlier one.
+    fn time_ahead_of_clock(&self, node: &JobNode) -> Option<SystemTime> {
         let expected = self.job.schedule.next_after(node.time() + SERVER_SKEW_MAX);
-        if let Some(next_time) = node.status.next_time
-            && Some(next_time) > expected
-        {
-            warn!(
-                next_time = %format_rfc3339(next_time),
-                ensemble_time = %format_rfc3339(node.time()),
-                "the job is ahead of the servers' clock, which is or was wrong, so it leaves out \
-                 times; if the clock is right now, reset the job with: zk set {} ''",
-                self.job.path,
-            );
-        }
+        node.status.next_time.filter(|time| Some(*time) > expected)
+    }
+
+    fn warn_about_clock(&self, next_time: SystemTime, node: &JobNode) {
+        warn!(
+            next_time = %format_rfc3339(next_time),
+            ensemble_time = %format_rfc3339(node.time()),
+            "the job is ahead of the servers' clock, which is or was wrong, so it leaves out \
+             times; if the clock is right now, reset the job with: zk set {} ''",
+            self.job.path,
+        );
     }
 
     /// Begins the term of an attempt. Its fence holds until the leader's next write.
