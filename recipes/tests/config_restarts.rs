@@ -37,6 +37,7 @@ async fn a_new_instance_starts_with_the_newest_valid_revision() {
     let config = start_instance(&zk, ConfigOptions::default());
     let log = record_warnings(async { assert_eq!(*config.ready().await.unwrap(), 4) }).await;
     assert!(log.contains("starting with the last valid"), "{log}");
+    assert!(log.contains("revision=1 age="), "{log}");
     assert!(config.is_stale());
 
     let without_history = first_value(&zk, ConfigOptions::default().history(false)).await;
@@ -45,6 +46,27 @@ async fn a_new_instance_starts_with_the_newest_valid_revision() {
     publish_all(&zk, [5]).await;
     wait_for_condition(|| !config.is_stale()).await;
     assert_eq!(*config.current().unwrap(), 5);
+}
+
+#[tokio::test]
+async fn a_new_instance_goes_back_three_revisions_unless_it_has_a_file() {
+    let (_server, zk) = start_with_client().await;
+    let directory = tempfile::tempdir().unwrap();
+    let with_file = || ConfigOptions::default().file(directory.path().join("c"));
+    publish_all(&zk, [7, 0, 0, 0]).await;
+    assert_eq!(first_value(&zk, with_file()).await, Ok(7));
+
+    // A value without a revision is a step back too.
+    zk.set("/c", "0").await.unwrap();
+    let refused = first_value(&zk, ConfigOptions::default()).await;
+    assert!(matches!(refused, Err(Error::Codec(_))), "{refused:?}");
+    publish_all(&zk, [0]).await;
+    let refused = first_value(&zk, ConfigOptions::default()).await;
+    assert!(matches!(refused, Err(Error::Codec(_))), "{refused:?}");
+
+    let further = ConfigOptions::default().max_fallback_revisions(4);
+    assert_eq!(first_value(&zk, further).await, Ok(7));
+    assert_eq!(first_value(&zk, with_file()).await, Ok(7));
 }
 
 #[tokio::test]

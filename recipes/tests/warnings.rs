@@ -16,6 +16,7 @@ pub(crate) async fn record_warnings(work: impl Future<Output = ()>) -> String {
     let _second = tracing::Dispatch::new(NoSubscriber::new());
     let subscriber = tracing_subscriber::fmt()
         .with_max_level(tracing::Level::WARN)
+        .with_ansi(false)
         .with_writer(file.reopen().unwrap());
     let _default = tracing::subscriber::set_default(subscriber.finish());
     or_timeout(work).await;

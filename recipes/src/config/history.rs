@@ -4,7 +4,8 @@
 //! So the next publisher after such a deletion writes the directory. Revisions that are older than
 //! this write are still listed, but no client starts with them.
 
-use bytes::Bytes;
+use std::ops::ControlFlow;
+
 use zk_client::{ErrorKind, Handle, Node};
 
 use super::HISTORY_NODE;
@@ -55,10 +56,11 @@ impl RevisionHistory<'_> {
     }
 
     /// Returns the first result of `select` for the revisions since the last deletion, beginning
-    /// with the newest one.
+    /// with the newest one. `select` gets the number and the znode of a revision, and can end the
+    /// search without a result.
     pub(super) async fn find_newest<T>(
         self,
-        select: impl Fn(&Bytes) -> Option<T>,
+        mut select: impl FnMut(i32, &Node) -> ControlFlow<Option<T>>,
     ) -> Result<Option<T>> {
         let Some(children) = self.zk.children(self.directory()).optional().await? else {
             return Ok(None);
@@ -72,8 +74,8 @@ impl RevisionHistory<'_> {
             if node.stat.czxid < children.stat.mzxid {
                 break;
             }
-            if let Some(selected) = select(&node.data) {
-                return Ok(Some(selected));
+            if let ControlFlow::Break(selected) = select(number, &node) {
+                return Ok(selected);
             }
         }
         Ok(None)

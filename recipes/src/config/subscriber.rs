@@ -10,19 +10,21 @@
 
 use std::convert::Infallible;
 use std::fmt;
+use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::{TryStreamExt, future};
+use humantime::format_duration;
 use serde::de::DeserializeOwned;
 use tokio::runtime::{self, RuntimeFlavor};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{info, warn};
-use zk_client::{AsHandle, CodecError, Decoder, Handle, Json};
+use zk_client::{AsHandle, CodecError, Decoder, Handle, Json, Zxid};
 
 use super::history::RevisionHistory;
 use super::staged::StagedValue;
@@ -34,6 +36,7 @@ use crate::guard::lock_metrics::add_to_gauge;
 use crate::layout::child_path;
 use crate::support::arguments::check_path;
 use crate::support::attempts::while_connected;
+use crate::support::clock::{from_unix_ms, wall_clock_now};
 use crate::support::hash::stable_hash;
 use crate::support::options::options;
 use crate::support::stream::named_stream;
@@ -49,6 +52,11 @@ options! {
         /// Sets whether a new [`Config`] that finds an invalid value starts with the newest valid
         /// one in the history. Default: `true`.
         history(bool): bool = true;
+        /// Sets how many revisions a new [`Config`] goes back in the history if it finds an invalid
+        /// value. If all of them are invalid too, [`ready`](Config::ready) fails. That stops the
+        /// rollout of a program whose check rejects the values in use. The limit does not apply to
+        /// the [file](Self::file). Default: 3.
+        max_fallback_revisions(usize): usize = 3;
         /// Sets how long a new [`Config`] without a connection waits before it uses the file.
         /// Default: 3 seconds.
         server_wait(Duration): Duration = Duration::from_secs(3), as "humantime_serde";
@@ -105,8 +113,13 @@ type ValueDecoder<T> = Box<dyn Decoder<T> + Send + Sync>;
 /// value, it uses the published one.
 ///
 /// A new `Config` that finds an invalid value starts with the last valid one, from the
-/// [history](ConfigOptions::history) or from its [file](ConfigOptions::file). It never starts with
-/// a value that was deleted.
+/// [latest revisions](ConfigOptions::max_fallback_revisions) or from its
+/// [file](ConfigOptions::file).
+///
+/// It does not start with a value that was deleted or emptied, with three exceptions:
+/// - The process has missed the deletion, still has its file, and cannot read the znode.
+/// - The process has missed the deletion, still has its file, and the next value is invalid.
+/// - The value was emptied, and the next one is invalid and was written without a `ConfigStore`.
 ///
 /// Clones are cheap. Each clone records separately which values it has [seen](Self::changed).
 ///
@@ -199,7 +212,7 @@ impl<T: Send + Sync + 'static> Config<T> {
     /// [file](ConfigOptions::file) and no server is reachable.
     ///
     /// # Errors
-    /// [`Error::Codec`] if the published value is invalid and there is no earlier one.
+    /// [`Error::Codec`] if the published value is invalid and there is no recent valid one.
     /// [`Error::Client`] if a server refuses the read. The `Config` continues after both errors.
     /// Otherwise as [`changed`](Self::changed).
     ///
@@ -245,6 +258,13 @@ struct ValidatedConfig<T> {
     /// The bytes of the value, with the fields that `T` does not know.
     data: Bytes,
     value: Arc<T>,
+}
+
+/// A revision of the history that has passed the check.
+struct ValidatedRevision<T> {
+    number: i32,
+    published_at: SystemTime,
+    config: ValidatedConfig<T>,
 }
 
 /// The state of the task.
@@ -313,7 +333,8 @@ impl<T> ConfigUpdater<T> {
         }
         self.staged = staged.unwrap_or(None);
         // If the client created this znode only as the parent of the others, it has no data yet.
-        let data = snapshot.get(&self.path).map(|node| node.data().clone());
+        let node = snapshot.get(&self.path);
+        let data = node.as_ref().map(|node| node.data().clone());
         let data = data.filter(|data| !data.is_empty());
         if data.is_none() {
             self.on_deleted().await;
@@ -326,8 +347,8 @@ impl<T> ConfigUpdater<T> {
             }
             _ if self.staged.is_some() => self.publish(status),
             Some(Err(error)) => {
-                if self.published.is_none() {
-                    self.restore_last_valid(zk).await;
+                if let (None, Some(node)) = (&self.published, node) {
+                    self.restore_last_valid(zk, node.stat().mzxid).await;
                 }
                 self.fall_back(CopyStatus::Failed(error));
             }
@@ -363,42 +384,82 @@ impl<T> ConfigUpdater<T> {
     }
 
     /// Finds the value that the clients use which have run since before the invalid one.
-    async fn restore_last_valid(&mut self, zk: &Handle) {
+    /// `invalid_zxid` is the write of the invalid value.
+    async fn restore_last_valid(&mut self, zk: &Handle, invalid_zxid: Zxid) {
         self.read_file().await;
         if self.options.history {
-            match while_connected(zk, self.read_history(zk)).await {
-                Ok(Some(value)) => {
-                    self.write_file(&value.data).await;
-                    self.published = Some(value);
-                }
+            match while_connected(zk, self.read_history(zk, invalid_zxid)).await {
+                Ok(Some(revision)) => return self.restore_revision(revision).await,
                 Ok(None) => {}
                 Err(error) => warn!(path = self.path, %error, "cannot read the history"),
             }
         }
-        if self.published.is_some() {
+        if let (Some(_), Some(file)) = (&self.published, &self.options.file) {
             warn!(
                 path = self.path,
+                file = %file.display(),
                 "starting with the last valid configuration; publish a valid one"
             );
         }
     }
 
-    /// Returns the newest valid revision, unless the value from the file may be newer. That is so
-    /// if the history lacks this value, because somebody has written it directly.
-    async fn read_history(&self, zk: &Handle) -> Result<Option<ValidatedConfig<T>>> {
+    async fn restore_revision(&mut self, revision: ValidatedRevision<T>) {
+        let age = wall_clock_now().duration_since(revision.published_at);
+        let age = Duration::from_secs(age.unwrap_or_default().as_secs());
+        warn!(
+            path = self.path,
+            revision = revision.number,
+            age = %format_duration(age),
+            "starting with the last valid configuration; publish a valid one"
+        );
+        self.write_file(&revision.config.data).await;
+        self.published = Some(revision.config);
+    }
+
+    /// Returns the newest valid revision within the limit, unless the value from the file may be
+    /// newer. That is so if the history lacks this value, because somebody has written it directly.
+    async fn read_history(
+        &self,
+        zk: &Handle,
+        invalid_zxid: Zxid,
+    ) -> Result<Option<ValidatedRevision<T>>> {
         let history = RevisionHistory {
             zk,
             path: &self.path,
         };
         if let Some(own) = &self.published {
-            let same = history.find_newest(|data| (*data == own.data).then_some(()));
+            let same = history.find_newest(|_, node| match node.data == own.data {
+                true => ControlFlow::Break(Some(())),
+                false => ControlFlow::Continue(()),
+            });
             if same.await?.is_none() {
                 return Ok(None);
             }
         }
-        let directory = history.directory();
-        let decode = |data: &Bytes| self.decode(&directory, data.clone()).ok();
-        history.find_newest(decode).await
+
+        let max_fallback_revisions = self.options.max_fallback_revisions;
+        let mut revisions_back = 0;
+        let valid = history.find_newest(|number, node| {
+            // The invalid value has a revision of its own, unless it was written directly.
+            revisions_back += usize::from(node.stat.czxid < invalid_zxid);
+            if revisions_back > max_fallback_revisions {
+                warn!(
+                    path = self.path,
+                    max_fallback_revisions,
+                    "the latest revisions are all invalid; ignoring the older ones"
+                );
+                return ControlFlow::Break(None);
+            }
+            match self.decode(&history.revision_path(number), node.data.clone()) {
+                Ok(config) => ControlFlow::Break(Some(ValidatedRevision {
+                    number,
+                    published_at: from_unix_ms(node.stat.ctime),
+                    config,
+                })),
+                Err(_) => ControlFlow::Continue(()),
+            }
+        });
+        valid.await
     }
 
     /// Lets readers start with the last valid value. Without one, they get the status `otherwise`.
