@@ -13,8 +13,10 @@
 //! `ZK_TOKEN` protects a system against writes of such a command.
 
 use std::ffi::OsString;
+use std::future::pending;
 use std::io::{self, ErrorKind};
 use std::os::unix::process::ExitStatusExt;
+use std::pin::pin;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -33,7 +35,7 @@ use crate::error::{CliError, Result, print_notice};
 use crate::options::GlobalOptions;
 use crate::parse::parse_duration;
 use crate::session::CliSession;
-use crate::signals::TerminationSignals;
+use crate::signals::{IgnoredSignals, SignalListener, TerminationSignals};
 
 pub(crate) const COMMAND_HELP: &str = "\
 The command runs with two environment variables. ZK_TOKEN is a number that grows with every
@@ -102,6 +104,27 @@ const DEFAULT_GRACE_MAX: Duration = Duration::from_secs(5);
 /// of child processes.
 const PROCESS_GROUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// How a command has ended.
+pub(crate) struct CommandEnd {
+    pub(crate) code: u8,
+    /// Why zk has interrupted the command, if it has. The code then does not show whether the work
+    /// is complete.
+    pub(crate) interruption: Option<Interruption>,
+}
+
+/// Why zk has asked a command to end.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+pub(crate) enum Interruption {
+    #[error("zk has passed a signal on to the command")]
+    Signal,
+    #[error("the command has exceeded --run-timeout")]
+    Timeout,
+    #[error("zk has ended the command, because its lock may be lost")]
+    Loss,
+    #[error("the command has tried to read from the terminal")]
+    Terminal,
+}
+
 /// Starts the command, and ends it in time.
 pub(crate) struct CommandRunner<'a> {
     args: &'a ChildArgs,
@@ -109,6 +132,10 @@ pub(crate) struct CommandRunner<'a> {
     path: &'a str,
     json: bool,
     safety_margin: Duration,
+    /// After this time, zk sends SIGTERM.
+    timeout: Option<Duration>,
+    /// After a signal or the timeout, the command itself gets SIGKILL after this time.
+    kill_delay: Option<Duration>,
 }
 
 impl<'a> CommandRunner<'a> {
@@ -133,16 +160,27 @@ impl<'a> CommandRunner<'a> {
             path,
             json: options.json,
             safety_margin,
+            timeout: None,
+            kill_delay: None,
         }
     }
 
-    /// Runs the command with further environment variables, and returns its exit code.
+    /// Ends each command after `timeout`, and kills one that outlasts its grace after a signal.
+    pub(crate) fn with_time_limits(self, timeout: Option<Duration>) -> Self {
+        Self {
+            timeout,
+            kill_delay: Some(self.args.grace.unwrap_or(DEFAULT_GRACE_MAX)),
+            ..self
+        }
+    }
+
+    /// Runs the command with further environment variables until it ends.
     pub(crate) async fn run(
         &self,
         term: &Term,
         variables: &[(&str, String)],
         signals: &mut TerminationSignals,
-    ) -> Result<u8> {
+    ) -> Result<CommandEnd> {
         let Some((program, arguments)) = self.args.command.split_first() else {
             return Err(CliError::Usage("the command to run is missing".to_owned()));
         };
@@ -156,19 +194,26 @@ impl<'a> CommandRunner<'a> {
         if !self.args.foreground {
             command.process_group(0);
         }
-        let jobs = JobControlSignals::listen()?;
+        let jobs = JobControlSignals::listen(signals.ignored)?;
         match command.spawn() {
             Ok(child) => {
-                let running = ChildCommand::new(child, self);
+                let mut running = ChildCommand::new(child, self);
                 let status = running.wait(term, signals, jobs).await?;
-                Ok(exit_code_for_status(status))
+                Ok(CommandEnd {
+                    code: exit_code_for_status(status),
+                    interruption: running.interruption,
+                })
             }
             Err(error) => {
                 let program = program.to_string_lossy();
                 print_notice(self.json, format_args!("{program}: {error}"));
-                Ok(match error.kind() {
+                let code = match error.kind() {
                     ErrorKind::NotFound => EXIT_NOT_FOUND,
                     _ => EXIT_CANNOT_RUN,
+                };
+                Ok(CommandEnd {
+                    code,
+                    interruption: None,
                 })
             }
         }
@@ -201,34 +246,51 @@ async fn wait_for_lease_end(term: &Term, safety_margin: Duration) {
     }
 }
 
+/// Without a duration, this waits forever.
+async fn sleep_if_some(duration: Option<Duration>) {
+    match duration {
+        Some(duration) => tokio::time::sleep(duration).await,
+        None => pending().await,
+    }
+}
+
 /// The running command.
 struct ChildCommand<'a> {
     child: Child,
     pid: Option<Pid>,
     runner: &'a CommandRunner<'a>,
+    interruption: Option<Interruption>,
 }
 
 impl<'a> ChildCommand<'a> {
     fn new(child: Child, runner: &'a CommandRunner<'a>) -> Self {
         let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
         let pid = pid.and_then(Pid::from_raw);
-        Self { child, pid, runner }
+        Self {
+            child,
+            pid,
+            runner,
+            interruption: None,
+        }
     }
 
     /// Waits until the command ends. If the lock is lost, zk ends the command.
     async fn wait(
-        mut self,
+        &mut self,
         term: &Term,
         signals: &mut TerminationSignals,
         mut jobs: JobControlSignals,
     ) -> Result<ExitStatus> {
         let safety_margin = self.runner.safety_margin;
-        let mut is_signalled = false;
+        let mut timeout = pin!(sleep_if_some(self.runner.timeout));
+        // This time begins with the first poll, which follows the first signal.
+        let mut kill_delay = pin!(sleep_if_some(self.runner.kill_delay));
         loop {
+            let is_signalled = self.interruption.is_some();
             if self.is_blocked_on_terminal() {
                 let what = "the command tries to read from the terminal, which needs --foreground";
                 print_notice(self.runner.json, format_args!("{what}; ending the command"));
-                return self.terminate().await;
+                return self.terminate(Interruption::Terminal).await;
             }
             tokio::select! {
                 biased;
@@ -240,14 +302,17 @@ impl<'a> ChildCommand<'a> {
                         "lost {}: {reason}; ending the command", self.runner.path
                     );
                     print_notice(self.runner.json, what);
-                    return self.terminate().await;
+                    return self.terminate(Interruption::Loss).await;
                 }
-                signal = signals.next() => {
-                    self.send_signal(signal);
-                    self.send_signal(Signal::CONT);
-                    is_signalled = true;
+                signal = signals.next() => self.interrupt(signal, Interruption::Signal),
+                () = &mut timeout, if !is_signalled => {
+                    self.interrupt(Signal::TERM, Interruption::Timeout);
                 }
-                _ = jobs.sigtstp.recv() => {
+                () = &mut kill_delay, if is_signalled => {
+                    self.send_signal(Signal::KILL);
+                    return Ok(self.child.wait().await?);
+                }
+                () = jobs.sigtstp.recv() => {
                     self.suspend()?;
                     if !term.valid_until().elapsed().is_zero() {
                         let what = format_args!(
@@ -256,7 +321,7 @@ impl<'a> ChildCommand<'a> {
                             self.runner.path
                         );
                         print_notice(self.runner.json, what);
-                        return self.terminate().await;
+                        return self.terminate(Interruption::Loss).await;
                     }
                     self.send_signal(Signal::CONT);
                 }
@@ -303,11 +368,16 @@ impl<'a> ChildCommand<'a> {
         Ok(status)
     }
 
-    /// Sends SIGTERM, and SIGKILL to the processes that remain after the grace period.
-    async fn terminate(&mut self) -> Result<ExitStatus> {
-        self.send_signal(Signal::TERM);
-        // A stopped process receives SIGTERM only when it continues.
+    fn interrupt(&mut self, signal: Signal, reason: Interruption) {
+        self.interruption.get_or_insert(reason);
+        self.send_signal(signal);
+        // A stopped process receives the signal only when it continues.
         self.send_signal(Signal::CONT);
+    }
+
+    /// Sends SIGTERM, and SIGKILL to the processes that remain after the grace period.
+    async fn terminate(&mut self, reason: Interruption) -> Result<ExitStatus> {
+        self.interrupt(Signal::TERM, reason);
         let grace = self.runner.args.grace;
         let grace = grace.unwrap_or(default_grace(self.runner.safety_margin));
         let all = async {
@@ -377,15 +447,15 @@ pub(crate) fn exit_code_for_signal(signal: i32) -> u8 {
 /// Before that, ^Z stops zk like any other program.
 struct JobControlSignals {
     /// ^Z was pressed.
-    sigtstp: tokio::signal::unix::Signal,
+    sigtstp: SignalListener,
     /// The command has ended, or was stopped.
     sigchld: tokio::signal::unix::Signal,
 }
 
 impl JobControlSignals {
-    fn listen() -> Result<Self> {
+    fn listen(ignored: IgnoredSignals) -> Result<Self> {
         Ok(Self {
-            sigtstp: signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?,
+            sigtstp: SignalListener::new(Signal::TSTP, ignored)?,
             sigchld: signal(SignalKind::child())?,
         })
     }

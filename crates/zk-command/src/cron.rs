@@ -8,6 +8,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use clap::Args;
+use futures::FutureExt;
 use rustix::process::Signal;
 use tokio::sync::{mpsc, oneshot};
 use zk_client::CancellationToken;
@@ -19,12 +20,14 @@ use crate::error::{CliError, Result};
 use crate::options::GlobalOptions;
 use crate::parse::parse_duration;
 use crate::session::{self, CliSession};
-use crate::signals::TerminationSignals;
+use crate::signals::{IgnoredSignals, TerminationSignals};
 use crate::with_lock::{close_session, process_name};
 
 const CRON_HELP: &str = "\
-zk runs until it receives a signal. An exit code other than 0 fails the attempt. If a signal or a
-crash ends the command, another machine repeats the run. ZK_SCHEDULED_AT is the scheduled time,
+zk runs until it receives a signal, and waits for the servers without a time limit. On Linux, a
+signal that is ignored at the start stays ignored, as with nohup. An exit code other than 0 fails
+the attempt. After a signal, the command has --grace to end, and another machine retries the run,
+whatever the exit code is. That also happens after a crash. ZK_SCHEDULED_AT is the scheduled time,
 such as 2030-01-31T02:30:00Z, and ZK_ATTEMPT counts the attempts for this time from 1. zk get PATH
 shows the last run and the next time. In all other respects, a run holds a lock as with zk lock:";
 
@@ -42,6 +45,10 @@ pub(crate) struct CronArgs {
     /// 10s
     #[arg(long, value_parser = parse_duration, value_name = "D")]
     retry_pause: Option<Duration>,
+    /// Send SIGTERM to a command that has run for this time, such as 1h, and SIGKILL after --grace.
+    /// The attempt then fails. By default, there is no limit
+    #[arg(long, value_parser = parse_duration, value_name = "D")]
+    run_timeout: Option<Duration>,
     /// Skip a run that cannot begin within this time, such as 1h
     #[arg(long, value_parser = parse_duration, value_name = "D")]
     starting_deadline: Option<Duration>,
@@ -90,9 +97,12 @@ type PassedRun = (CronRun, oneshot::Sender<std::result::Result<(), JobError>>);
 /// Runs the job until a signal arrives, and returns the exit code.
 pub(crate) async fn run(options: &GlobalOptions, args: &CronArgs) -> Result<u8> {
     let schedule = args.parse_schedule()?;
-    let mut signals = TerminationSignals::listen()?;
+    let mut signals = TerminationSignals::listen_except(IgnoredSignals::of_this_process())?;
     let (sender, _events) = mpsc::channel(session::QUEUED_EVENTS_MAX);
-    let connect_options = args.child.connect_options(options);
+    let connect_options = GlobalOptions {
+        waits_forever: true,
+        ..args.child.connect_options(options)
+    };
     let session = tokio::select! {
         session = CliSession::open(&connect_options, sender) => session?,
         signal = signals.next() => return Ok(exit_code_for_signal(signal.as_raw())),
@@ -100,6 +110,8 @@ pub(crate) async fn run(options: &GlobalOptions, args: &CronArgs) -> Result<u8> 
     let (zk, host) = (session.chroot_handle(), process_name());
     let job = CronJob::with_options(zk, &args.path, host, schedule, args.recipe_options());
     let runner = CommandRunner::new(options, &args.child, &args.path, &session);
+    // The recipe's own timeout would let the next attempt begin while the command is still ending.
+    let runner = runner.with_time_limits(args.run_timeout);
 
     let shutdown = CancellationToken::new();
     let (run_sender, runs) = mpsc::unbounded_channel();
@@ -155,10 +167,15 @@ async fn run_commands(
             ("ZK_SCHEDULED_AT", scheduled_at.to_string()),
             ("ZK_ATTEMPT", run.attempt().to_string()),
         ];
-        let result = match runner.run(&run, &variables, signals).await? {
-            0 => Ok(()),
+        let end = runner.run(&run, &variables, signals).await?;
+        // systemd signals zk and the command together, and zk may see the command's end first.
+        tokio::task::yield_now().await;
+        signals.next().now_or_never();
+        let result = match (end.interruption, end.code) {
             _ if signals.received.is_some() => break,
-            code => Err(format!("the command has ended with exit code {code}").into()),
+            (Some(interruption), _) => Err(interruption.into()),
+            (None, 0) => Ok(()),
+            (None, code) => Err(format!("the command has ended with exit code {code}").into()),
         };
         // If the guard is lost, the handler is gone, and the recipe repeats the run.
         let _unsent = handler.send(result);

@@ -71,6 +71,9 @@ pub(crate) struct GlobalOptions {
     /// The value of `--disconnect-timeout`, which only the commands for locks have.
     #[arg(skip)]
     pub(crate) disconnect_timeout: Option<Duration>,
+    /// Whether the wait for the first session has no time limit, as for `cron`.
+    #[arg(skip)]
+    pub(crate) waits_forever: bool,
     #[command(flatten)]
     pub(crate) security: SecurityOptions,
 }
@@ -81,7 +84,11 @@ impl GlobalOptions {
         let mut config = ClientConfig::default();
         config.session_timeout = self.timeout;
         config.disconnect_timeout = self.disconnect_timeout;
-        config.connect_timeout = self.timeout;
+        config.connect_timeout = if self.waits_forever {
+            Duration::MAX
+        } else {
+            self.timeout
+        };
         config.request_timeout = Some(self.timeout);
         config.read_only = self.read_only;
         config.extensions = !self.no_extensions;

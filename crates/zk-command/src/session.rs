@@ -74,8 +74,12 @@ impl CliSession {
                 if probed.is_every_server_down && !options.waitforconnection {
                     return Err(probed.into_error());
                 }
-                let timeout = humantime::format_duration(options.timeout);
-                let what = format_args!("{}; trying for {timeout}", probed.text);
+                let limit = if options.waits_forever {
+                    "as long as it takes".to_owned()
+                } else {
+                    humantime::format_duration(options.timeout).to_string()
+                };
+                let what = format_args!("{}; trying for {limit}", probed.text);
                 print_notice(options.json, what);
                 connecting.await?
             }

@@ -241,7 +241,7 @@ async fn run_and_release(
 ) -> Result<u8> {
     let HeldLock { term, release } = held;
     let runner = CommandRunner::new(options, &args.child, &args.path, session);
-    let code = runner.run(&term, &[], signals).await?;
+    let code = runner.run(&term, &[], signals).await?.code;
     if runner.has_lease(&term) {
         tokio::select! {
             // The result is the exit code of the command. If the release fails, the end of the
