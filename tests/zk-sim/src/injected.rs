@@ -161,6 +161,8 @@ pub enum InjectedBug {
     VoteAgainstIgnored,
     /// The transaction that completes a run does not record this.
     CompletionNotRecorded,
+    /// The write that begins a run moves the next time too far.
+    ScheduledTimeLeftOut,
 }
 
 impl InjectedBug {
@@ -221,7 +223,9 @@ impl InjectedBug {
             Self::PartitionerIgnoresMembers => (RecipeWorkload::Partitioner, "R13"),
             Self::PositionForgotten => (RecipeWorkload::TaskPool, "R13"),
             Self::VoteAgainstIgnored => (RecipeWorkload::TwoPhaseCommit, "R14"),
-            Self::CompletionNotRecorded => (RecipeWorkload::CronJob, "R15"),
+            Self::CompletionNotRecorded | Self::ScheduledTimeLeftOut => {
+                (RecipeWorkload::CronJob, "R15")
+            }
             _ => return None,
         })
     }

@@ -4,10 +4,14 @@
 //! way, so that the recipes behave as if they had the bug. A simulation with such a bug runs only
 //! the workload of the bug.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use zk_client::{Codec as _, Decoder as _, Json};
 use zk_proto::{
     Create, CreateMode, EventType, MultiOp, MultiResult, Request, Response, WatcherEvent,
 };
+use zk_recipes::cron::{CronStatus, RunResult};
 
 use super::workloads::barriers::BARRIER_PATH;
 use super::workloads::basic::{LOCKS_ROOT, MIRRORED_ROOT, PRESENCE_ROOT, SHARED_LIST_PATH};
@@ -49,6 +53,7 @@ fn distort_op(bug: Bug, op: &mut MultiOp) {
             Bug::CompletionNotRecorded if let Some(data) = data => {
                 replace_text(data, "\"succeeded\"", "\"running\"");
             }
+            Bug::ScheduledTimeLeftOut if let Some(data) = data => postpone_next_time(data),
             _ => {}
         },
         MultiOp::Delete { path, version } if keeps_item(bug, path) => {
@@ -58,6 +63,20 @@ fn distort_op(bug: Bug, op: &mut MultiOp) {
             };
         }
         MultiOp::Delete { .. } | MultiOp::Check { .. } | MultiOp::Extended(_) => {}
+    }
+}
+
+/// Changes the status of a scheduled job, if it shows a running attempt.
+fn postpone_next_time(data: &mut Bytes) {
+    let Ok::<CronStatus, _>(mut status) = Json.decode(data) else {
+        return;
+    };
+    let result = status.last_run.as_ref().map(|run| run.result);
+    if result == Some(RunResult::Running) {
+        status.next_time = status.next_time.map(|time| time + Duration::from_secs(20));
+        *data = Json
+            .encode(&status)
+            .expect("a decoded status can be encoded");
     }
 }
 

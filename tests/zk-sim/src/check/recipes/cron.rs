@@ -1,10 +1,12 @@
 //! R15: a scheduled time is completed at most once and not early, and its attempts are recorded.
+//! A time is left out only if a later one is due, or if the schedule changes.
 
 use std::time::{Duration, SystemTime};
 
 use zk_client::{Decoder as _, Json};
 use zk_model::{NodeState, TreeModel};
 use zk_proto::Zxid;
+use zk_recipes::Schedule;
 use zk_recipes::cron::{CronStatus, LastRun, RunResult};
 
 use super::Verdict;
@@ -54,22 +56,28 @@ fn check_completions(model: &TreeModel) -> Result<(), String> {
 
 /// Compares each recorded run with the one before it, and with the servers' clocks.
 fn check_status_history(model: &TreeModel) -> Result<(), String> {
-    let mut previous: Option<LastRun> = None;
+    let mut previous = CronStatus::default();
     let mut latest_clock = SystemTime::UNIX_EPOCH;
     for (zxid, state) in model.node_history(CRON_PATH) {
         let Some(state) = state else { continue };
-        let run = read_status(state).and_then(|status| status.last_run);
-        if let Some(run) = &run
+        let status = read_status(state).unwrap_or_default();
+        let (run, previous_run) = (status.last_run.as_ref(), previous.last_run.as_ref());
+        if let Some(run) = run
             && run.scheduled_at > latest_clock
         {
             return Err(format!("at {zxid}, {run:?} is early"));
         }
-        if !may_follow(previous.as_ref(), run.as_ref()) {
-            return Err(format!("at {zxid}, {run:?} follows {previous:?}"));
+        if !may_follow(previous_run, run) {
+            return Err(format!("at {zxid}, {run:?} follows {previous_run:?}"));
+        }
+        if leaves_out_time(&previous, &status, latest_clock) {
+            return Err(format!(
+                "at {zxid}, a time is left out: {status:?} follows {previous:?}"
+            ));
         }
         let mtime = Duration::from_millis(state.mtime.unsigned_abs());
         latest_clock = latest_clock.max(SystemTime::UNIX_EPOCH + mtime);
-        previous = run;
+        previous = status;
     }
     Ok(())
 }
@@ -86,6 +94,29 @@ fn may_follow(previous: Option<&LastRun>, next: Option<&LastRun>) -> bool {
     } else {
         (previous.attempt..=previous.attempt + 1).contains(&next.attempt)
     }
+}
+
+/// Whether a write moves the next time beyond a time that should run. The caller has checked that a
+/// run is not early, so a run may replace the times before it. The workload sets no deadline.
+fn leaves_out_time(previous: &CronStatus, next: &CronStatus, latest_clock: SystemTime) -> bool {
+    let Some(schedule) = parse_schedule(&next.schedule) else {
+        return previous.next_time.is_some();
+    };
+    if next.schedule != previous.schedule {
+        return next.next_time.is_none() || next.next_time > schedule.next_after(latest_clock);
+    }
+    let begun_time = next.last_run.as_ref().map(|run| run.scheduled_at);
+    match begun_time.filter(|time| Some(*time) >= previous.next_time) {
+        Some(time) => next.next_time != schedule.next_after(time),
+        None => next.next_time != previous.next_time,
+    }
+}
+
+/// Parses a text such as `every 2s`.
+fn parse_schedule(text: &str) -> Option<Schedule> {
+    let period = text.strip_prefix("every ")?;
+    Json.decode(format!(r#"{{"every": "{period}"}}"#).as_bytes())
+        .ok()
 }
 
 fn read_status(state: &NodeState) -> Option<CronStatus> {

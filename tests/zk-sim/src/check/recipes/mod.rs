@@ -17,7 +17,7 @@
 //! | R12 | a list of members has only announced states, and in the end exactly the live members |
 //! | R13 | in the end, all work is divided evenly; a task continues at its last saved position |
 //! | R14 | all sites receive the same decision, and a commit needs the votes of all sites |
-//! | R15 | a scheduled time is completed at most once and not early; attempts are recorded |
+//! | R15 | a scheduled time is not left out, early or completed twice; attempts are recorded |
 
 mod barriers;
 mod commit;
