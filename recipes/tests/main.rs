@@ -16,6 +16,7 @@ mod failed_items;
 mod fleet;
 mod group;
 mod guards;
+mod handlers;
 mod idle_consumers;
 mod job_queue;
 mod latch;

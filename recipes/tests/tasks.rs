@@ -810,7 +810,7 @@ async fn a_failing_item_moves_alone_and_returns_when_the_decline_expires() {
     let moved = next_partition(&mut second).await;
     assert_eq!(moved.item(), item);
 
-    skip_time(Duration::from_secs(600));
+    skip_time(Duration::from_secs(90));
     assert_eq!(or_timeout(moved.lost()).await.reason, LossReason::Recalled);
     drop(moved);
     assert_eq!(next_partition(&mut first).await.item(), item);
