@@ -673,6 +673,10 @@ impl QuorumPeer {
         }
     }
 
+    pub(crate) fn is_expiry_paused(&self) -> bool {
+        matches!(&self.role, MemberRole::Leading(leader) if leader.is_expiry_paused())
+    }
+
     pub(crate) fn resume_long_txn(&mut self, replica: &mut Replica) {
         if let MemberRole::Leading(leader) = &mut self.role
             && let Some(sequencer) = leader.sequencer_mut()

@@ -37,6 +37,12 @@ impl Core {
         self.replica.is_applying_long_txn() || self.mode.write_path() == WritePath::Busy
     }
 
+    /// Whether the core is a leader that ends no session, because no quorum answers its pings.
+    #[must_use]
+    pub fn is_expiry_paused(&self) -> bool {
+        matches!(&self.mode, CoreMode::Member(member) if member.is_expiry_paused())
+    }
+
     /// Whether all transactions wait for [`Input::HostsResolved`].
     pub(super) fn awaits_hosts(&self) -> bool {
         matches!(&self.mode, CoreMode::Member(member) if member.awaits_hosts())

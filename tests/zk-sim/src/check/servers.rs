@@ -44,8 +44,8 @@ pub(super) struct ObservedServer {
     session_touches: BTreeMap<SessionId, SessionTouch>,
     /// Sessions whose clients have closed their connections, as far as this leader knows.
     disconnected_sessions: BTreeSet<SessionId>,
-    /// While it leads: the time that it has spent on long transactions, up to its last input.
-    long_txn_time: Duration,
+    /// While it leads: the time in which it could end no session, up to its last input.
+    expiry_pause: Duration,
     last_input_at: Duration,
     /// For each handshake that resumes a session: the newest acknowledged write when it arrived.
     resumes: BTreeMap<ConnId, Zxid>,
@@ -58,8 +58,8 @@ struct SessionTouch {
     timeout: Duration,
     /// The session timeout had already passed, so the leader may still end the session.
     is_late: bool,
-    /// The value of [`ObservedServer::long_txn_time`] at this time.
-    long_txn_time: Duration,
+    /// The value of [`ObservedServer::expiry_pause`] at this time.
+    expiry_pause: Duration,
     /// The connection, if this sign of life is a handshake without an answer.
     handshake: Option<ConnId>,
     /// Whether the leader has refused that handshake. It can stop serving while a handshake waits.
@@ -92,7 +92,7 @@ impl ObservedServer {
             at,
             timeout,
             is_late,
-            long_txn_time: self.long_txn_time,
+            expiry_pause: self.expiry_pause,
             handshake: None,
             is_refused: false,
             previous_expiry: before.map_or(first_expiry, SessionTouch::earliest_expiry),
@@ -342,8 +342,8 @@ impl InvariantChecker {
         let timeout = touch.map_or(duration_from_ms(granted), |touch| touch.timeout);
         let waited = local.monotonic.saturating_sub(touched);
         let was_over = waited.is_zero() && touch.is_some_and(|touch| touch.is_late);
-        let busy =
-            observed.long_txn_time - touch.map_or(Duration::ZERO, |touch| touch.long_txn_time);
+        let paused =
+            observed.expiry_pause - touch.map_or(Duration::ZERO, |touch| touch.expiry_pause);
         let was_not_extended = touch
             .is_some_and(|touch| touch.is_refused && touch.earliest_expiry() <= local.monotonic);
         let is_early = waited < timeout && !was_over && !was_not_extended;
@@ -359,8 +359,7 @@ impl InvariantChecker {
         let is_calm = self
             .fault_free_since
             .is_some_and(|since| now.since(since) > bound);
-        // During a long transaction, the leader reads no pings and ends no sessions.
-        let is_late = is_calm && waited > bound + busy;
+        let is_late = is_calm && waited > bound + paused;
         if is_early || is_late {
             let what = format!(
                 "leader {} ends session {} after {waited:?}, its timeout is {timeout:?}",
@@ -417,8 +416,10 @@ impl InvariantChecker {
         if !is_leading(core) {
             return;
         }
-        if core.has_long_txn() {
-            observed.long_txn_time += local.monotonic.saturating_sub(last_input);
+        // During a long transaction, the leader reads no pings. And followers with little memory
+        // can be silent even without a fault, while they wait for their snapshots.
+        if core.has_long_txn() || core.is_expiry_paused() {
+            observed.expiry_pause += local.monotonic.saturating_sub(last_input);
         }
         match input {
             // A client that has seen newer transactions than this leader is served by a newer
@@ -511,7 +512,7 @@ impl InvariantChecker {
         if begins_to_lead {
             observed.leads_since = Some(local.monotonic);
         } else if !is_leading && observed.leads_since.take().is_some() {
-            observed.long_txn_time = Duration::ZERO;
+            observed.expiry_pause = Duration::ZERO;
             observed.session_touches.clear();
             observed.disconnected_sessions.clear();
         }

@@ -136,6 +136,10 @@ impl Leader {
         }
     }
 
+    pub(crate) fn is_expiry_paused(&self) -> bool {
+        matches!(&self.stage, LeaderStage::Broadcast(broadcast) if broadcast.is_expiry_paused)
+    }
+
     pub(crate) fn sequencer_mut(&mut self) -> Option<&mut TxnSequencer> {
         match &mut self.stage {
             LeaderStage::Broadcast(broadcast) => Some(&mut broadcast.sequencer),
