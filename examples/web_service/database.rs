@@ -14,7 +14,8 @@ const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 const TABLES: &str = "
     CREATE TABLE IF NOT EXISTS orders (id TEXT PRIMARY KEY, paid_cents INT, fence BIGINT);
     CREATE TABLE IF NOT EXISTS payments (
-        order_id TEXT, id TEXT, cents INT, has_receipt BOOL, PRIMARY KEY (order_id, id));
+        order_id TEXT, id TEXT, cents INT, token BIGINT, has_receipt BOOL,
+        PRIMARY KEY (order_id, id));
     CREATE TABLE IF NOT EXISTS reports (scheduled_at BIGINT PRIMARY KEY, paid_cents BIGINT);";
 
 /// The caller chooses the id of a payment, so it can repeat a request that had no answer.
@@ -81,13 +82,30 @@ impl Database {
         token: FencingToken,
     ) -> Result<()> {
         let update = "UPDATE orders SET paid_cents = ?2 WHERE id = ?1 AND fence = ?3";
-        let insert = "INSERT INTO payments VALUES (?1, ?2, ?3, FALSE)";
+        let insert = "INSERT INTO payments VALUES (?1, ?2, ?3, ?4, FALSE)";
         self.call(move |database| {
             let txn = database.transaction_with_behavior(TransactionBehavior::Immediate)?;
             let changed = txn.execute(update, (&id.order, paid_cents, token.get()))?;
             ensure!(changed == 1, "a later holder has raised the fence");
-            txn.execute(insert, (&id.order, &id.payment, cents))?;
+            txn.execute(insert, (&id.order, &id.payment, cents, token.get()))?;
             Ok(txn.commit()?)
+        })
+        .await
+    }
+
+    /// Returns the cents of a payment without a receipt, if the holder with this token stored it.
+    pub(crate) async fn read_unsent_receipt(
+        &self,
+        id: &PaymentId,
+        token: FencingToken,
+    ) -> Result<Option<u32>> {
+        let select = "SELECT cents FROM payments
+                      WHERE order_id = ?1 AND id = ?2 AND token = ?3 AND NOT has_receipt";
+        let key = (id.order.clone(), id.payment.clone(), token.get());
+        self.call(|database| {
+            Ok(database
+                .query_row(select, key, |row| row.get(0))
+                .optional()?)
         })
         .await
     }

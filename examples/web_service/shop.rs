@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::Result;
+use serde::{Deserialize, Serialize};
 use zk_client::Client;
 use zk_recipes::config::ConfigOptions;
 use zk_recipes::cron::CronRun;
 use zk_recipes::job_queue::JobQueueOptions;
 use zk_recipes::lock::MutexGuard;
-use zk_recipes::{Config, Job, JobError, JobQueue, Mutex, escape_name};
+use zk_recipes::{Config, FencingToken, Job, JobError, JobQueue, Mutex, escape_name};
 
 use crate::database::{Database, PaymentId};
 use crate::settings::{SETTINGS_PATH, Settings, check_settings};
@@ -22,7 +23,16 @@ pub(crate) struct Shop {
     zk: Client,
     database: Database,
     pub(crate) settings: Config<Settings>,
-    pub(crate) receipts: JobQueue<PaymentId>,
+    pub(crate) receipts: JobQueue<Receipt>,
+}
+
+/// The job that sends a receipt.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Receipt {
+    id: PaymentId,
+    /// The token of the request that has added the job. A request that is repeated after a 503 adds
+    /// another job, but only one request stores the payment.
+    token: FencingToken,
 }
 
 pub(crate) enum PaymentResult {
@@ -69,19 +79,25 @@ impl Shop {
 
         // No transaction covers both the queue and the database. The job comes first, so a crash
         // in between leaves a job without a payment, and never a payment without a receipt.
-        self.receipts.put(&id).await?;
         let token = guard.token();
-        self.database.write_payment(id, cents, sum, token).await?;
+        let receipt = Receipt { id, token };
+        self.receipts.put(&receipt).await?;
+        self.database
+            .write_payment(receipt.id, cents, sum, token)
+            .await?;
         Ok(PaymentResult::Stored)
     }
 
-    pub(crate) async fn send_receipt(self: Arc<Self>, job: Job<PaymentId>) -> Result<(), JobError> {
-        let id = job.args();
+    pub(crate) async fn send_receipt(self: Arc<Self>, job: Job<Receipt>) -> Result<(), JobError> {
+        let Receipt { id, token } = job.args();
         // From here on, the request that has added this job can no longer store its payment.
         drop(self.lock_order(&id.order).await?);
-        if let Some(cents) = self.database.read_payment(id).await? {
+        if let Some(cents) = self.database.read_unsent_receipt(id, *token).await? {
             // After a crash, this can be repeated. Give a mail service the id as idempotency key.
-            println!("has sent a receipt for {cents} cents");
+            println!(
+                "has sent a receipt for {}/{}: {cents} cents",
+                id.order, id.payment
+            );
             self.database.record_receipt(id).await?;
         }
         Ok(())

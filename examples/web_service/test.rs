@@ -18,13 +18,15 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
-use zk_client::Client;
+use zk_client::{Acl, Client, Id, Perms};
 use zk_recipes::job_queue::JobStats;
 use zk_recipes::{ConfigStore, JobQueue, Registry};
 use zk_testkit::{Ensemble, TestServer};
 
 /// The time limit for each wait, even on a busy machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const RECEIPTS_PATH: &str = "/examples/web_service/receipts";
+const RECEIPT_LINE_PREFIX: &str = "has sent a receipt for ";
 const IDS: [&str; 3] = ["web-1", "web-2", "web-3"];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -43,7 +45,7 @@ async fn three_instances_survive_restarts_a_crash_and_a_failover() -> Result<()>
     };
     instances.extend(try_join_all(IDS.map(&start)).await?);
 
-    let mut output = Vec::new();
+    let (mut output, mut killed_output) = (Vec::new(), Vec::new());
     let faults = async {
         for id in IDS {
             callers.wait_for_progress(&database).await?;
@@ -55,7 +57,7 @@ async fn three_instances_survive_restarts_a_crash_and_a_failover() -> Result<()>
         // The oldest instance writes the reports.
         callers.wait_for_progress(&database).await?;
         let killed = instances.remove("web-1").context("no instance")?;
-        output.extend(killed.kill().await?);
+        killed_output = killed.kill().await?;
         instances.extend([start("web-1").await?]);
 
         callers.wait_for_progress(&database).await?;
@@ -70,12 +72,7 @@ async fn three_instances_survive_restarts_a_crash_and_a_failover() -> Result<()>
 
     // Each payment is one cent.
     let paid = callers.paid.get().to_string();
-    let receipts = JobQueue::<Value>::new(&zk, "/examples/web_service/receipts");
-    let no_jobs = format!("{:?}", JobStats::default());
-    wait_for(&no_jobs, async || {
-        Ok(format!("{:?}", receipts.stats().await?))
-    })
-    .await?;
+    wait_for_receipts(&zk).await?;
     for select in [
         "SELECT SUM(paid_cents) FROM orders",
         "SELECT COUNT(*) FROM payments",
@@ -89,12 +86,74 @@ async fn three_instances_survive_restarts_a_crash_and_a_failover() -> Result<()>
     for instance in instances.into_values() {
         output.extend(instance.stop().await?);
     }
-    // A line ends with the time and the attempt.
-    let reports = output.iter().filter(|line| line.starts_with("reports "));
-    let attempts = Vec::from_iter(reports.filter_map(|line| Some(line.split_once(" for ")?.1)));
-    ensure!(BTreeSet::from_iter(&attempts).len() == attempts.len());
-    ensure!(attempts.len() > IDS.len());
+    check_receipts(&output, &killed_output, callers.paid.get().try_into()?)?;
+    check_reports(&output, &killed_output)
+}
+
+/// Each payment has one receipt. Only the killed instance can have sent one that is sent again.
+fn check_receipts(output: &[String], killed_output: &[String], payments: usize) -> Result<()> {
+    let is_receipt = |line: &&String| line.starts_with(RECEIPT_LINE_PREFIX);
+    let mut receipts = BTreeSet::new();
+    for line in output.iter().filter(is_receipt) {
+        ensure!(receipts.insert(line), "twice: {line}");
+    }
+    receipts.extend(killed_output.iter().filter(is_receipt));
+    ensure!(receipts.len() == payments, "{} receipts", receipts.len());
     Ok(())
+}
+
+/// Each second has one report, unless an instance has warned that it skips the time. Only the
+/// killed instance can have written one that is written again.
+fn check_reports(output: &[String], killed_output: &[String]) -> Result<()> {
+    let parse_time = |line: &String| -> Option<u64> {
+        let (_, rest) = line.strip_prefix("reports ")?.split_once(" for ")?;
+        rest.split_once(',')?.0.parse().ok()
+    };
+    let mut times = BTreeSet::new();
+    for time in output.iter().filter_map(parse_time) {
+        ensure!(times.insert(time), "the report for {time} was repeated");
+    }
+    times.extend(killed_output.iter().filter_map(parse_time));
+    ensure!(times.len() > IDS.len());
+
+    let gaps = times
+        .iter()
+        .skip(1)
+        .filter(|time| !times.contains(&(*time - 1)));
+    let lines = output.iter().chain(killed_output);
+    let warnings = lines
+        .filter(|line| line.contains("skipping the times"))
+        .count();
+    // The kill can also cost the time whose run has begun.
+    ensure!(gaps.count() <= warnings + 1, "times are missing: {times:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_that_the_fence_refuses_and_its_repetition_send_one_receipt() -> Result<()> {
+    let server = TestServer::start().await?;
+    let (zk, database) = (server.client().await?, NamedTempFile::new()?);
+    publish_limit(&zk, 100).await?;
+    // No worker can claim a job until both requests have added theirs.
+    let running = format!("{RECEIPTS_PATH}/running");
+    zk.ensure(&running).await?;
+    let no_claims = [Acl::new(Perms::READ | Perms::ADMIN, Id::anyone())];
+    zk.set_acl(&running, no_claims).await?;
+    let instance = Instance::start(&server.connect_string(), "web-1", &database).await?;
+    wait_for("200 ok", async || instance.ready().await).await?;
+
+    // This stands for a pause of the first request, in which another one gets the lock.
+    rusqlite::Connection::open(database.path())?.execute_batch(
+        "CREATE TRIGGER later_holder AFTER INSERT ON orders
+         BEGIN UPDATE orders SET fence = fence + 1; END",
+    )?;
+    assert_eq!(instance.pay("a", "100").await?, "503 repeat this request");
+    assert_eq!(query(&database, "SELECT COUNT(*) FROM payments")?, 0);
+    wait_for("200 paid", async || instance.pay("a", "100").await).await?;
+
+    zk.set_acl(&running, [Acl::open()]).await?;
+    wait_for_receipts(&zk).await?;
+    check_receipts(&instance.stop().await?, &[], 1)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -262,6 +321,13 @@ impl Instance {
 async fn publish_limit(zk: &Client, cents: u32) -> Result<()> {
     let store = ConfigStore::new(zk, "/examples/web_service/settings");
     Ok(store.publish(&json!({ "order_cents_max": cents })).await?)
+}
+
+/// Waits until the queue of receipts has no job.
+async fn wait_for_receipts(zk: &Client) -> Result<()> {
+    let receipts = JobQueue::<Value>::new(zk, RECEIPTS_PATH);
+    let read_stats = async || Ok(format!("{:?}", receipts.stats().await?));
+    wait_for(&format!("{:?}", JobStats::default()), read_stats).await
 }
 
 fn query(database: &NamedTempFile, select: &str) -> Result<i64> {
