@@ -115,7 +115,7 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
                 LeaderSelector::with_options(&actor.zk, &actor.path, "id", actor.options());
             let selector = selector.with_pause(actor.duration_or(SECOND));
             let (sender, guards) = mpsc::unbounded();
-            let lead = move |leader: zk_recipes::election::LeaderGuard| {
+            let lead = move |leader: LeaderGuard| {
                 sender
                     .unbounded_send(Ok(guard_until_stream_ends(leader.observe())))
                     .unwrap();

@@ -57,6 +57,8 @@ impl Effect {
     fn of_endless_example(page: &str, function: &str) -> Option<Self> {
         let (path, text) = match (page.strip_prefix("docs/applications/")?, function) {
             ("first-program.md", "main") => ("/reports/latest", "fencing token"),
+            ("elections.md", "compact_in_turn") => ("/compaction", ""),
+            ("handlers.md", "follow_feeds") => ("/articles/news", "newest"),
             ("jobs.md", "resize_images") => ("/jobs/resize/done", ""),
             ("jobs.md", "deliver_webhooks") => ("/jobs/webhooks/done", ""),
             ("jobs.md", "send_messages") => ("/jobs/sms/done", ""),

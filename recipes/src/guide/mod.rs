@@ -40,6 +40,7 @@ page!(extensions, "extensions.md");
 page!(first_program, "first-program.md");
 page!(groups, "groups.md");
 page!(guards, "guards.md");
+page!(handlers, "handlers.md");
 page!(jobs, "jobs.md");
 page!(locks, "locks.md");
 page!(queues, "queues.md");
