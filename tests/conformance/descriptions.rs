@@ -13,6 +13,7 @@ use zk_recipes::cron::{CronOptions, CronRun};
 use zk_recipes::discovery::{ProviderOptions, Record, RecordType, RoundRobin};
 use zk_recipes::election::Role;
 use zk_recipes::group::{Agent, FleetEvent, FleetOptions};
+use zk_recipes::job_queue::JobQueueOptions;
 use zk_recipes::queue::{QueueFormat, QueueOptions};
 use zk_recipes::tasks::{CommitOptions, Standby, Task, WorkOptions};
 use zk_recipes::value::IdOptions;
@@ -20,8 +21,8 @@ use zk_recipes::*;
 
 use super::families::Consumer::{Deliveries, Items};
 use super::families::{
-    BarrierRound, CommitRound, Counter, DoubleBarrierRound, Follower, Holder, LocalCopy, Member,
-    Membership, QueueUser, Writer,
+    BarrierRound, CommitRound, Counter, DoubleBarrierRound, Follower, Holder, JobQueueUser,
+    LocalCopy, Member, Membership, QueueUser, Writer, run_worker,
 };
 use super::recipe::{Actor, ResourceGuard};
 use super::run::Describe;
@@ -209,6 +210,16 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
             },
             |actor| Items(DelayQueue::new(&actor.zk, &actor.path).items()),
         )
+    }),
+    ("JobQueue", || Box::new(JobQueueUser::default())),
+    ("JobQueue attempt", || {
+        Holder::from_stream(|actor| run_worker(job_queue(actor)))
+            .with_jobs(async |actor: Actor| {
+                let jobs = JobQueue::<&str>::new(&actor.zk, &actor.path);
+                Ok(jobs.put_all(actor.jobs).await?)
+            })
+            .with_job_handlers()
+            .with_background_task()
     }),
     ("AtomicValue", || {
         Writer::new(
@@ -492,7 +503,7 @@ pub(super) fn resource_of(recipe_type: &str) -> Option<Resource> {
         "Semaphore" => Resource::Permit,
         "LeaderLatch" | "LeaderSelector" => Resource::Leadership,
         "DoubleBarrier" => Resource::Membership,
-        "Queue" | "Partitioner" => Resource::Item,
+        "Queue" | "JobQueue" | "Partitioner" => Resource::Item,
         "WorkerIds" => Resource::WorkerId,
         "TaskPool" => Resource::Task,
         "TimeLease" => Resource::Lease,
@@ -585,6 +596,17 @@ pub(super) fn priority_queue(actor: &Actor) -> PriorityQueue {
         .format(QueueFormat::KazooLocking)
         .redelivery_pause(actor.duration_or(SECOND));
     PriorityQueue::with_options(&actor.zk, &actor.path, options)
+}
+
+/// A job never dies, and returns before the peer stops waiting for it.
+fn job_queue(actor: &Actor) -> JobQueue<String> {
+    let options = JobQueueOptions::default()
+        .max_attempts(u32::MAX)
+        .backoff(SECOND / 20)
+        .max_backoff(2 * SECOND)
+        .timeout(long_time(actor))
+        .shutdown_grace(Duration::ZERO);
+    JobQueue::with_options(&actor.zk, &actor.path, options)
 }
 
 async fn store(actor: Actor, value: u16) -> Result<()> {

@@ -11,6 +11,7 @@
 //! speed of the machine.
 
 mod descriptions;
+mod ensemble_clock;
 mod families;
 mod full_quota;
 mod large_directory;
@@ -87,8 +88,8 @@ const RULES: &[(&str, Rule)] = &[
     ("starve", load::no_call_starves),
     ("flat", load::the_cost_of_a_call_is_flat),
     ("spread", queue_fleet::jobs_spread_over_the_hosts),
-    ("broken", queue_fleet::a_broken_host_attracts_no_jobs),
-    ("retry", queue_fleet::the_pause_holds_for_all_hosts),
+    ("broken", queue_fleet::a_broken_host_kills_no_job),
+    ("retry", queue_fleet::the_backoff_holds_for_all_hosts),
     ("dead", queue_fleet::dead_hosts_delay_no_job),
     ("watch", rules::recipes_share_a_session),
 ];

@@ -22,6 +22,8 @@ use zk_proto::{
     split_frame, write_frame,
 };
 
+use super::ensemble_clock::EnsembleClock;
+
 /// The delay of a [`Fault::LateReply`].
 pub(super) const REPLY_DELAY: Duration = Duration::from_secs(3);
 
@@ -50,6 +52,8 @@ pub(super) struct NetworkState {
     pub(super) denies_access: bool,
     /// Lets every attempt to connect fail at once.
     pub(super) refuses_connections: bool,
+    /// Replaces the real times of the server.
+    pub(super) ensemble_clock: Option<EnsembleClock>,
     pub(super) znodes: BTreeMap<String, Znode>,
     /// The path and the ACL of every znode that the subject has ever created.
     pub(super) created: Vec<(String, Vec<Acl>)>,
@@ -164,10 +168,13 @@ impl NetworkState {
             Role::ReadOnly | Role::Peer => None,
         };
         let zxid = Zxid::ZERO;
-        let reply = match refusal {
+        let mut reply = match refusal {
             Some(err) => ReplyHeader { xid, zxid, err }.to_bytes(),
             None => self.connection(index).exchange(frame)?,
         };
+        if let Some(clock) = &mut self.ensemble_clock {
+            reply = clock.replace_times(op, &reply);
+        }
         let mut reader = Reader::new(&reply);
         let code = ReplyHeader::decode(&mut reader).unwrap().err;
         if code.is_ok() && (request.is_write() || op == OpCode::CLOSE_SESSION) {

@@ -1,16 +1,16 @@
-//! Rules for a queue with workers on several hosts.
+//! Rules for a queue with workers or consumers on several hosts.
 
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use futures::future::pending;
 use futures::{FutureExt, TryStreamExt};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 use zk_client::Handle;
-use zk_recipes::job_queue::JobQueueOptions;
+use zk_recipes::job_queue::{JobQueueOptions, JobState};
 use zk_recipes::queue::{Delivery, QueueFormat, QueueOptions};
 use zk_recipes::{DelayQueue, Job, JobQueue, PriorityQueue, Queue};
 
@@ -20,6 +20,7 @@ use super::run::{SETTLE_TIME, TableCell, TestRun};
 
 const SECOND: Duration = Duration::from_secs(1);
 const JOBS_PER_HOST: usize = 8;
+const ERROR: &str = "the disk is full";
 
 /// Each job begins soon, and no host does much more than its share.
 pub(super) fn jobs_spread_over_the_hosts(cell: &mut TableCell) -> Result<Verdict> {
@@ -45,55 +46,74 @@ pub(super) fn jobs_spread_over_the_hosts(cell: &mut TableCell) -> Result<Verdict
     })
 }
 
-/// The healthy hosts are busy with a backlog, and the broken host is always free.
-pub(super) fn a_broken_host_attracts_no_jobs(cell: &mut TableCell) -> Result<Verdict> {
-    check_fleet(cell, async |mut fleet| {
-        for _ in 0..200 {
-            fleet.put().await?;
-        }
+/// The healthy hosts are busy with a backlog, and the broken host is always free. It fails most of
+/// the first backlog once, because it slows down only after the others have succeeded.
+pub(super) fn a_broken_host_kills_no_job(cell: &mut TableCell) -> Result<Verdict> {
+    const BACKLOG: usize = 200;
+    check_job_fleet(cell, async |mut fleet| {
         fleet.start_host(Role::Peer, HostHealth::Broken).await?;
         for _ in 0..3 {
             fleet.start_host(Role::Peer, HostHealth::Healthy).await?;
         }
-        for _ in 0..15 {
-            fleet.pass_time(SECOND).await;
+        let count_failures = || fleet.count_attempts().first().copied().unwrap_or(0);
+        let mut failures = Vec::new();
+        for _ in 0..2 {
+            let earlier_failures = count_failures();
+            for _ in 0..BACKLOG {
+                fleet.put().await?;
+            }
+            for _ in 0..8 {
+                fleet.pass_time(SECOND).await;
+            }
+            failures.push(count_failures() - earlier_failures);
         }
-        let counts = fleet.count_attempts();
-        let (broken, healthy) = counts.split_first().context("no host")?;
         ensure!(
-            healthy.iter().sum::<usize>() == 200,
-            "a job is left: {counts:?}"
+            matches!(failures[..], [_, second] if second <= BACKLOG / 4),
+            "the broken host has failed {failures:?} jobs of the backlogs"
         );
+
+        fleet.pass_time(200 * SECOND).await;
+        let counts = fleet.count_attempts();
         ensure!(
-            *broken <= 200 / 4,
-            "the hosts have made {counts:?} attempts"
+            counts.iter().skip(1).sum::<usize>() == 2 * BACKLOG,
+            "a job is left or dead: {counts:?}"
         );
         Ok(())
     })
 }
 
-/// With the options of the guide, a job outlasts an outage of a minute on six hosts.
-pub(super) fn the_pause_holds_for_all_hosts(cell: &mut TableCell) -> Result<Verdict> {
-    check_fleet(cell, async |mut fleet| {
+/// A job outlasts an outage of a minute on six hosts. Its dead letter has the error.
+pub(super) fn the_backoff_holds_for_all_hosts(cell: &mut TableCell) -> Result<Verdict> {
+    /// The jitter doubles each of these at most.
+    const BACKOFF_SECONDS: [u32; 7] = [1, 2, 4, 8, 16, 30, 30];
+    check_job_fleet(cell, async |mut fleet| {
         for _ in 0..6 {
             fleet.start_host(Role::Peer, HostHealth::Broken).await?;
         }
         fleet.put().await?;
         fleet.pass_time(200 * SECOND).await;
-        let attempts = fleet.attempts.borrow();
-        let times = attempts.iter().map(|(_, at)| *at);
-        let pauses = times
-            .clone()
-            .skip(1)
-            .zip(times)
-            .map(|(later, earlier)| later - earlier);
-        let seconds: Vec<_> = pauses.map(|pause| pause.as_secs()).collect();
+        let times = Vec::from_iter(fleet.attempts.borrow().iter().map(|(_, at)| *at));
+        let pairs = times.iter().skip(1).zip(&times);
+        let pauses = Vec::from_iter(pairs.map(|(later, earlier)| *later - *earlier));
+        let is_backoff = |(pause, seconds): (&Duration, u32)| {
+            (SECOND * seconds..=2 * SECOND * seconds + SECOND / 5).contains(pause)
+        };
         ensure!(
-            seconds == [1, 2, 4, 8, 16, 32, 60],
-            "the pauses are {seconds:?}"
+            pauses.len() == BACKOFF_SECONDS.len()
+                && pauses.iter().zip(BACKOFF_SECONDS).all(is_backoff),
+            "the pauses are {pauses:?}"
         );
-        let is_dead = fleet.run.paths().iter().any(|path| path.contains("-dead/"));
-        ensure!(is_dead, "the job is no dead letter");
+
+        let jobs = JobQueue::<()>::new(&fleet.run.admin, &fleet.run.actors.peer.path);
+        let dead = jobs.list(JobState::Dead, 10).await?;
+        let summaries = dead.iter().map(|job| {
+            let error = job.last_error.as_ref().map(|error| &*error.message);
+            (job.attempts, error)
+        });
+        ensure!(
+            summaries.eq([(8, Some(ERROR))]),
+            "the dead letters are {dead:?}"
+        );
         Ok(())
     })
 }
@@ -114,6 +134,19 @@ pub(super) fn dead_hosts_delay_no_job(cell: &mut TableCell) -> Result<Verdict> {
     })
 }
 
+/// Runs a script about failed jobs.
+fn check_job_fleet(
+    cell: &mut TableCell,
+    script: impl AsyncFnOnce(QueueFleet) -> Result<()>,
+) -> Result<Verdict> {
+    if cell.recipe_type() != "JobQueue" {
+        return Ok(Empty(
+            "only a job queue shares the retries of a backlog among hosts",
+        ));
+    }
+    check_fleet(cell, script)
+}
+
 /// Runs a script for one row of each kind of queue.
 fn check_fleet(
     cell: &mut TableCell,
@@ -126,7 +159,7 @@ fn check_fleet(
         Some("DelayQueue") => QueueKind::Delay,
         _ => {
             return Ok(Empty(
-                "the calls have no worker, or another row has the same",
+                "the calls claim no items, or another row has the same",
             ));
         }
     };
@@ -190,7 +223,7 @@ impl QueueFleet {
             attempts.borrow_mut().push((host, Instant::now()));
             match health {
                 HostHealth::Healthy => sleep(SECOND).map(Ok).boxed(),
-                HostHealth::Broken => async { Err("the disk is full".into()) }.boxed(),
+                HostHealth::Broken => async { Err(ERROR.into()) }.boxed(),
             }
         };
         let path = &self.run.actors.peer.path;

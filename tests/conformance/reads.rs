@@ -1,6 +1,9 @@
 //! The calls of each recipe that only read. The family `Follower` describes the local copies.
 
+use std::time::Duration;
+
 use anyhow::Result;
+use zk_recipes::job_queue::JobState;
 use zk_recipes::*;
 
 use super::descriptions::{
@@ -39,6 +42,7 @@ pub(super) async fn call_reads(recipe_type: &str, actor: &Actor) -> Result<Optio
         "Queue" => reads!(queue(actor), len(), is_empty()),
         "PriorityQueue" => reads!(priority_queue(actor), len()),
         "DelayQueue" => reads!(DelayQueue::new(zk, path), len()),
+        "JobQueue" => read_jobs(&JobQueue::new(zk, path)).await?,
         "AtomicValue" => reads!(AtomicValue::<u16>::new(zk, path), get()),
         "AtomicLong" => reads!(AtomicLong::new(zk, path), get()),
         "SharedCount" => reads!(SharedCount::new(zk, path), get(), ready()),
@@ -51,6 +55,18 @@ pub(super) async fn call_reads(recipe_type: &str, actor: &Actor) -> Result<Optio
         _ => return Ok(None),
     };
     Ok(Some(reads))
+}
+
+async fn read_jobs(jobs: &JobQueue<()>) -> Result<Reads> {
+    let mut stats = jobs.stats().await?;
+    // A reader without a quorum uses its own clock.
+    stats.oldest_ready_age = stats.oldest_ready_age.and(Some(Duration::ZERO));
+    let ready = jobs.list(JobState::Ready, 10).await?;
+    let running = jobs.list(JobState::Running, 10).await?;
+    Ok(Reads {
+        results: format!("{stats:?}, {ready:?}, {running:?}"),
+        is_stale: jobs.is_stale(),
+    })
 }
 
 async fn read_children(cache: &ChildrenCache) -> Result<Reads> {

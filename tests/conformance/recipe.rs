@@ -91,6 +91,10 @@ pub(crate) struct RecipeProperties {
     pub(crate) removes_data: bool,
     /// `work` changes one field of a JSON object.
     pub(crate) edits_json: bool,
+    /// The recipe waits until the ensemble's clock reaches a time.
+    pub(crate) waits_for_ensemble_clock: bool,
+    /// After `start`, a handler of the application runs as a task of the caller's runtime.
+    pub(crate) spawns_handler: bool,
 }
 
 /// The resource of which a quota allows no more.

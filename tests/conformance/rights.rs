@@ -115,11 +115,16 @@ async fn restrict(run: &mut TestRun, recipe: &str, rights: Rights, subject: &str
 
     // Curator has no such recipes. They share their data only with users whose hashes they know.
     let needs_hashes = recipe == "ConfigStore" || has_records(recipe) && subject != PEER;
+    // A worker writes each job that it begins.
+    let shared_perms = match recipe {
+        "JobQueue" => Perms::READ | Perms::WRITE,
+        _ => Perms::READ,
+    };
     for (actor, user) in run.both_actors().into_iter().zip([subject, PEER]) {
         let acl = match rights {
             Rights::DefaultAcl => [
                 grant(Perms::ALL, &[user]),
-                grant(Perms::READ, &[PEER, subject]),
+                grant(shared_perms, &[PEER, subject]),
             ]
             .concat(),
             Rights::WithoutAdmin | Rights::Roles if needs_hashes => {
@@ -142,7 +147,7 @@ fn role_perms(run: &TestRun, recipe: &str) -> Perms {
             "AtomicValue" | "AtomicLong" | "SharedCount" | "IdAllocator" => Perms::WRITE,
             "Semaphore" | "Registry" | "Fleet" | "Partitioner" => Perms::CREATE,
             "CronJob" => Perms::WRITE | Perms::CREATE,
-            "ConfigStore" => Perms::WRITE | Perms::CREATE | Perms::DELETE,
+            "ConfigStore" | "JobQueue" => Perms::WRITE | Perms::CREATE | Perms::DELETE,
             _ => Perms::CREATE | Perms::DELETE,
         }
 }
@@ -205,6 +210,7 @@ const RECIPES_WITH_UNLISTED_PATH: &[&str] = &[
     "ChildrenCache",
     "CronJob",
     "Fleet",
+    "JobQueue",
     "MultiLock",
     "Partitioner",
     "PriorityQueue",

@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use zk_client::{Client, ClientBuilder, Handle};
 use zk_recipes::Error;
 
+use super::ensemble_clock::EnsembleClock;
 use super::network::{Network, Role};
 use super::recipe::{Actor, Actors, Argument, Recipe};
 use super::{SESSION_TIMEOUT, Verdict};
@@ -79,6 +80,9 @@ impl TableCell {
         self.runs += 1;
         let seed = self.seed();
         let (network, root) = (Network::default(), format!("/{seed:016x}"));
+        let recipe = (self.describe)();
+        let needs_clock = recipe.properties().waits_for_ensemble_clock;
+        network.state().ensemble_clock = needs_clock.then(EnsembleClock::start);
         let builder = Client::builder().runtime(tokio::runtime::Handle::current())
             // The network leads both addresses to the same server.
 .servers(format!("{},127.0.0.2:{}", self.server, self.server.port()))
@@ -111,7 +115,7 @@ impl TableCell {
             peer: new_actor(&admin, "peer"),
         };
         Ok(TestRun {
-            recipe: (self.describe)(),
+            recipe,
             actors,
             client,
             admin,

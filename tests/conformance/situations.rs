@@ -135,10 +135,13 @@ pub(super) fn end_runtime(cell: &mut TableCell) -> Result<Verdict> {
     let mut run = ending.block_on(Box::pin(cell.begin_run()))?;
     ending.block_on(run.steps(&[Prepare, Start]))?;
     let session = run.client.session().id();
+    // The worker of a job queue owns the guard, and releases it when the runtime ends.
+    let has_handler = run.recipe.properties().spawns_handler;
     let waiter = other.block_on(Box::pin(async {
         let waiter = run
             .recipe
             .term()
+            .filter(|_| !has_handler)
             .map(|term| tokio::spawn(async move { term.lost().await }));
         sleep(SETTLE_TIME).await;
         Ok(waiter)
@@ -151,7 +154,7 @@ pub(super) fn end_runtime(cell: &mut TableCell) -> Result<Verdict> {
     let network = run.network.clone();
     let is_closed = || network.state().closed_sessions.contains(&session);
     ensure!(
-        term.is_none() || !is_closed(),
+        term.is_none_or(|term| !is_closed() || has_handler && !term.is_held()),
         "the session ends before its guard"
     );
     other.block_on(Box::pin(async move {

@@ -32,7 +32,11 @@ pub(super) fn a_recipe_outlives_the_runtime_of_its_caller(cell: &mut TableCell) 
         run.steps(&[Prepare, Start]).await?;
         tokio::task::yield_now().await;
         let tasks = runtime.metrics().num_alive_tasks();
-        ensure!(tasks == 0, "{tasks} tasks would end with the runtime");
+        let handlers = usize::from(run.recipe.properties().spawns_handler);
+        ensure!(
+            tasks == handlers,
+            "{tasks} tasks would end with the runtime"
+        );
         Ok(Passed)
     })
 }
@@ -62,10 +66,13 @@ pub(super) fn derived_znodes_follow_the_path(cell: &mut TableCell) -> Result<Ver
     })
 }
 
-/// Whether the znode is an item, or has a name that the caller has chosen for it.
+/// Whether the znode is an item or a job, or has a name that the caller has chosen for it.
 pub(super) fn is_callers_znode(path: &str) -> bool {
-    let name = path.rsplit('/').next().unwrap();
+    let (parent, name) = path.rsplit_once('/').unwrap();
     let is_item = name.starts_with("queue-") || name.starts_with("entry-");
+    let is_job = ["/ready", "/delayed", "/dead"]
+        .iter()
+        .any(|directory| parent.ends_with(directory));
     let chosen = [
         "a",
         "b",
@@ -76,7 +83,7 @@ pub(super) fn is_callers_znode(path: &str) -> bool {
         "web/subject",
     ];
     let is_chosen = |name| format!("{path}/").contains(&format!("/recipe/{name}/"));
-    is_item || chosen.iter().any(is_chosen)
+    is_item || is_job || chosen.iter().any(is_chosen)
 }
 
 /// Many calls give up while the server stalls. Finding their znodes takes few lists.

@@ -83,6 +83,13 @@ impl Holder {
         self
     }
 
+    /// The guards stand for the handlers of a job queue.
+    pub(crate) fn with_job_handlers(mut self: Box<Self>) -> Box<Self> {
+        self.properties.waits_for_ensemble_clock = true;
+        self.properties.spawns_handler = true;
+        self
+    }
+
     fn contend_as_peer(&self, actors: &Actors) -> ResourceGuards {
         self.rival.as_ref().unwrap_or(&self.contend)(&actors.peer)
     }

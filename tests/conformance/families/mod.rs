@@ -4,6 +4,7 @@
 mod agreement;
 mod follower;
 mod holder;
+mod jobs;
 mod member;
 mod queue;
 mod value;
@@ -16,6 +17,7 @@ use zk_client::ErrorKind::{ConnectionLoss, SessionEnded};
 pub(super) use agreement::{BarrierRound, CommitRound, DoubleBarrierRound};
 pub(super) use follower::{Follower, LocalCopy};
 pub(super) use holder::{Holder, next_guard};
+pub(super) use jobs::{JobQueueUser, run_worker};
 pub(super) use member::{Member, Membership};
 pub(super) use queue::{Consumer, QueueUser};
 pub(super) use value::{Counter, Writer};
