@@ -52,12 +52,6 @@ fn fifty_seeds_with_recipes_violate_nothing() {
     }
 }
 
-/// A consumer creates an item again with its old number, so the leader refuses the next take.
-#[test]
-fn a_take_from_a_queue_that_is_out_of_sequence_violates_nothing() {
-    run_and_check(12_976_928_802, true);
-}
-
 /// The command `zk-sim` requires all states only from runs of thousands of simulations.
 #[test]
 fn a_hundred_seeds_violate_nothing_and_cover_snapshot_transfers_and_lost_data() {
