@@ -11,7 +11,7 @@ use zk_recipes::cache::Snapshot;
 use zk_recipes::config::ConfigOptions;
 use zk_recipes::cron::{CronOptions, CronRun};
 use zk_recipes::discovery::{ProviderOptions, Record, RecordType, RoundRobin};
-use zk_recipes::election::Role;
+use zk_recipes::election::{LeaderGuard, Role};
 use zk_recipes::group::{Agent, FleetEvent, FleetOptions};
 use zk_recipes::job_queue::JobQueueOptions;
 use zk_recipes::queue::{QueueFormat, QueueOptions};

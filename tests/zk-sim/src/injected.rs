@@ -163,6 +163,20 @@ pub enum InjectedBug {
     CompletionNotRecorded,
     /// The write that begins a run moves the next time too far.
     ScheduledTimeLeftOut,
+    /// A worker moves a failed job out of its queue.
+    RetryMisplaced,
+    /// A job that becomes ready also stays delayed.
+    MoveKeepsDelayedJob,
+    /// A worker does not count the first failure of a job.
+    FailureNotCounted,
+    /// A dead letter lacks its error.
+    DeadLetterWithoutError,
+    /// A delayed job is stored with a time in the past.
+    BackoffIgnored,
+    /// One worker uses a clock that is a day ahead of the ensemble's clock.
+    WorkerClockAhead,
+    /// An idle worker does not notice a job that becomes ready.
+    WorkerIgnoresReadyJobs,
 }
 
 impl InjectedBug {
@@ -226,6 +240,12 @@ impl InjectedBug {
             Self::CompletionNotRecorded | Self::ScheduledTimeLeftOut => {
                 (RecipeWorkload::CronJob, "R15")
             }
+            Self::RetryMisplaced | Self::MoveKeepsDelayedJob => (RecipeWorkload::JobQueue, "R16"),
+            Self::FailureNotCounted | Self::DeadLetterWithoutError => {
+                (RecipeWorkload::JobQueue, "R17")
+            }
+            Self::BackoffIgnored | Self::WorkerClockAhead => (RecipeWorkload::JobQueue, "R18"),
+            Self::WorkerIgnoresReadyJobs => (RecipeWorkload::JobQueue, "R19"),
             _ => return None,
         })
     }

@@ -600,6 +600,7 @@ impl Simulation {
         let now = self.ctx.now;
         self.ctx
             .schedule_after(HEALTH_CHECK_INTERVAL, SimEvent::HealthCheck);
+        self.ctx.checker.check_job_waits(now);
         let problem = self.first_health_problem();
         match self.phase {
             SimulationPhase::RecoveringQuorum(_) if problem.is_none() => {

@@ -21,6 +21,8 @@ use super::workloads::values::IDS_PATH;
 use crate::injected::InjectedBug as Bug;
 use crate::schedule::ClientIndex;
 
+const DAY_MS: i64 = 86_400_000;
+
 /// Changes a request as a recipe with the bug would send it.
 pub(super) fn distort_request(bug: Bug, request: &mut Request) {
     match request {
@@ -82,7 +84,9 @@ fn postpone_next_time(data: &mut Bytes) {
 
 fn distort_create(bug: Bug, create: &mut Create) {
     let is_ephemeral = create.mode() == Some(CreateMode::Ephemeral);
-    let Create { path, flags, .. } = create;
+    let Create {
+        path, flags, data, ..
+    } = create;
     match bug {
         Bug::WorkerIdNotExclusive if is_ephemeral && path.starts_with(WORKER_IDS_PATH) => {
             *flags = CreateMode::EphemeralSequential as i32;
@@ -97,15 +101,36 @@ fn distort_create(bug: Bug, create: &mut Create) {
         Bug::PriorityIgnored if let Some((start, _)) = path.split_once("/queue-1") => {
             *path = format!("{start}/queue-100000000");
         }
+        Bug::RetryMisplaced if has_failed(data.as_deref()) => {
+            *path = path.replace("/delayed/", "/delayed-");
+        }
+        Bug::FailureNotCounted if let Some(data) = data => {
+            replace_text(data, "\"attempts\":1", "\"attempts\":0");
+        }
+        Bug::DeadLetterWithoutError
+            if path.contains("/dead/")
+                && let Some(data) = data =>
+        {
+            replace_text(data, "\"last_error\"", "\"other\"");
+        }
+        Bug::BackoffIgnored if has_failed(data.as_deref()) => {
+            *path = path.replace("/delayed/1", "/delayed/0");
+        }
         _ => {}
     }
 }
 
+fn has_failed(job: Option<&[u8]>) -> bool {
+    String::from_utf8_lossy(job.unwrap_or_default()).contains("last_error")
+}
+
 /// Whether the bug leaves out the deletion of this znode.
 fn keeps_item(bug: Bug, path: &str) -> bool {
-    matches!(bug, Bug::TakeKeepsItem | Bug::AckKeepsItem)
-        && path.starts_with(QUEUES_ROOT)
-        && !is_claim(path)
+    match bug {
+        Bug::TakeKeepsItem | Bug::AckKeepsItem => path.starts_with(QUEUES_ROOT) && !is_claim(path),
+        Bug::MoveKeepsDelayedJob => path.contains("/delayed/"),
+        _ => false,
+    }
 }
 
 fn is_claim(path: &str) -> bool {
@@ -139,8 +164,12 @@ pub(super) fn distort_reply(
         },
         (Request::Multi(ops), Response::Multi(results)) => {
             for (op, result) in ops.iter().zip(results) {
-                if let (MultiOp::Delete { .. }, MultiResult::Check) = (op, &result) {
-                    *result = MultiResult::Delete;
+                match (op, &mut *result) {
+                    (MultiOp::Delete { .. }, MultiResult::Check) => *result = MultiResult::Delete,
+                    (_, MultiResult::SetData(stat)) if bug == Bug::WorkerClockAhead && app == 0 => {
+                        stat.mtime += DAY_MS;
+                    }
+                    _ => {}
                 }
             }
         }
@@ -195,6 +224,7 @@ pub(super) fn drops_event(bug: Bug, event: &WatcherEvent) -> bool {
         (Bug::MirrorIgnoresData, EventType::NodeDataChanged) => {
             event.path.starts_with(MIRRORED_ROOT)
         }
+        (Bug::WorkerIgnoresReadyJobs, EventType::NodeCreated) => event.path.contains("/ready/"),
         (Bug::PartitionerIgnoresMembers, _) => event.path.contains("/party"),
         (Bug::SharedValueIgnoresData | Bug::FleetIgnoresState, EventType::NodeDataChanged)
         | (Bug::GroupIgnoresDeparture, EventType::NodeDeleted) => true,

@@ -12,6 +12,7 @@ use super::workloads::barriers::BarrierReport;
 use super::workloads::basic::SHARED_LIST_PATH;
 use super::workloads::commit::ProposalReport;
 use super::workloads::cron::{CRON_PATH, RunReport};
+use super::workloads::jobs::JobReport;
 use super::workloads::members::{MemberKind, MemberReport};
 use super::workloads::queues::{ItemReport, QUEUES_ROOT};
 use super::workloads::shared_work::WorkReport;
@@ -55,6 +56,8 @@ pub(crate) enum AppReport {
     /// An event of the proposal of this change.
     Proposal(String, ProposalReport),
     Run(RunReport),
+    /// An event of this job of the job queue.
+    Job(String, JobReport),
     /// A recipe failed with an error that must not occur.
     Failed(String),
 }
@@ -68,7 +71,7 @@ impl AppReport {
             Self::NumberAdded(..) | Self::NumberNotAdded(_) => SHARED_LIST_PATH,
             Self::NodeWanted(path, _) | Self::NodePresent(path, _) => path,
             Self::Barrier(_) => "barriers",
-            Self::Item(name, _) | Self::Proposal(name, _) => name,
+            Self::Item(name, _) | Self::Job(name, _) | Self::Proposal(name, _) => name,
             Self::NextItem { .. } => QUEUES_ROOT,
             Self::IdAllocated { .. } => IDS_PATH,
             Self::Value(path, _) | Self::Work(path, _) => path,

@@ -143,6 +143,15 @@ pub enum CoveragePoint {
     RecipeItemInOrder,
     RecipeRunBegun,
     RecipeRunRepeated,
+    RecipeJobDone,
+    RecipeJobRetried,
+    /// A worker recorded the failure of an attempt that had left no result.
+    RecipeJobRetriedAfterCrash,
+    RecipeJobSnoozed,
+    /// A worker that shut down made a running job ready again.
+    RecipeJobInterrupted,
+    RecipeJobDead,
+    RecipeDeadLetterRetried,
     RecipeIdAllocated,
     RecipeValueFollowed,
     RecipeStagedValueUsed,

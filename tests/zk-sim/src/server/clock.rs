@@ -10,6 +10,11 @@ use crate::schedule::SimTime;
 /// The wall clock's time when the simulation begins, in ms.
 const WALL_CLOCK_START_MS: i64 = 1_700_000_000_000;
 
+/// The time of a wall clock that has not jumped, in ms since 1970.
+pub(crate) fn true_wall_clock_ms(now: SimTime) -> i64 {
+    WALL_CLOCK_START_MS + i64::try_from(now.0 / 1_000).expect("a simulation is short")
+}
+
 /// A monotonic clock that may run too fast or too slow, and a wall clock that may jump.
 #[derive(Debug)]
 pub(crate) struct MachineClock {
@@ -59,10 +64,9 @@ impl MachineClock {
 
     /// The time that the server's clocks show.
     pub(crate) fn now_without_bug(&self, now: SimTime) -> InputTime {
-        let elapsed_ms = i64::try_from(now.0 / 1_000).expect("a simulation is short");
         InputTime {
             monotonic: self.monotonic(now),
-            wall_ms: WALL_CLOCK_START_MS + elapsed_ms + self.wall_offset_ms,
+            wall_ms: true_wall_clock_ms(now) + self.wall_offset_ms,
         }
     }
 

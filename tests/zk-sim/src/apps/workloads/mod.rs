@@ -6,6 +6,7 @@ pub(crate) mod barriers;
 pub(crate) mod basic;
 pub(crate) mod commit;
 pub(crate) mod cron;
+pub(crate) mod jobs;
 pub(crate) mod locks;
 pub(crate) mod members;
 pub(crate) mod queues;
@@ -57,6 +58,7 @@ pub enum RecipeWorkload {
     TaskPool,
     TwoPhaseCommit,
     CronJob,
+    JobQueue,
 }
 
 impl RecipeWorkload {
@@ -98,6 +100,7 @@ impl RecipeWorkload {
             Self::TaskPool => shared_work::start_task_pool(task),
             Self::TwoPhaseCommit => commit::start(task),
             Self::CronJob => task.spawn(cron::use_cron_job),
+            Self::JobQueue => jobs::start(task),
         }
     }
 }

@@ -18,11 +18,16 @@
 //! | R13 | in the end, all work is divided evenly; a task continues at its last saved position |
 //! | R14 | all sites receive the same decision, and a commit needs the votes of all sites |
 //! | R15 | a scheduled time is not left out, early or completed twice; attempts are recorded |
+//! | R16 | each job is added once, is never doubled, and ends as done or as a dead letter |
+//! | R17 | each failed attempt counts once and stores its error; only the last one kills a job |
+//! | R18 | a delayed job has the right time by the ensemble's clock, and is not ready before it |
+//! | R19 | after all faults have ended, a good job begins soon, although others fail ahead of it |
 
 mod barriers;
 mod commit;
 mod cron;
 mod holders;
+mod jobs;
 mod members;
 mod queues;
 mod shared_work;
@@ -32,7 +37,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use zk_client::{Decoder as _, Json};
 use zk_model::{NodeState, TreeModel, parent_of};
-use zk_proto::Zxid;
+use zk_proto::{TxnHeader, Zxid};
 use zk_recipes::cache::Snapshot;
 
 use super::{CoveragePoint, InvariantChecker};
@@ -42,6 +47,7 @@ use crate::schedule::{ClientIndex, SimTime};
 use barriers::BarrierChecker;
 use commit::CommitChecker;
 use holders::HolderChecker;
+use jobs::JobChecker;
 use members::MemberChecker;
 use queues::QueueChecker;
 use shared_work::WorkChecker;
@@ -59,6 +65,7 @@ pub(crate) struct RecipeChecker {
     holders: HolderChecker,
     barriers: BarrierChecker,
     queues: QueueChecker,
+    jobs: JobChecker,
     values: ValueChecker,
     members: MemberChecker,
     work: BTreeMap<&'static str, WorkChecker>,
@@ -95,6 +102,29 @@ impl InvariantChecker {
         }
     }
 
+    /// Checks what the newest transaction of the model has done to the jobs.
+    pub(in crate::check) fn check_job_moves(&mut self, now: SimTime, header: &TxnHeader) {
+        match self.recipes.jobs.on_txn(now, &self.model, header) {
+            Ok(states) => states
+                .into_iter()
+                .for_each(|state| self.record_coverage(state)),
+            Err((job, (check, what))) => {
+                let reports = self.recipes.recent_reports(&job);
+                self.fail_check(now, check, what + &reports);
+            }
+        }
+    }
+
+    /// Checks that no good job has waited for too long since the end of all faults.
+    pub(crate) fn check_job_waits(&mut self, now: SimTime) {
+        if let Some(since) = self.fault_free_since
+            && let Err((job, what)) = self.recipes.jobs.check_waits(now, since)
+        {
+            let reports = self.recipes.recent_reports(job);
+            self.fail_check(now, "R19", what + &reports);
+        }
+    }
+
     /// Checks what must hold once all applications have finished.
     pub(crate) fn check_final_recipe_state(&self) -> Result<(), FailedCheck> {
         let (recipes, model) = (&self.recipes, &self.model);
@@ -111,7 +141,9 @@ impl InvariantChecker {
                 .map_err(|what| ("R13", format!("{path}: {what}")))?;
         }
         named("R14", recipes.commits.check_final_state())?;
-        named("R15", cron::check_final_state(model))
+        named("R15", cron::check_final_state(model))?;
+        let jobs = recipes.jobs.check_final_state();
+        jobs.map_err(|(job, what)| ("R16", what + &recipes.recent_reports(job)))
     }
 
     fn is_write_of_ended_session(&self, zxid: Zxid) -> bool {
@@ -202,6 +234,7 @@ impl RecipeChecker {
                 named("R14", self.commits.on_report(&change, report))
             }
             AppReport::Run(report) => named("R15", cron::check_report(model, report)),
+            AppReport::Job(name, report) => self.jobs.on_report(&name, report),
             AppReport::Failed(what) => Err(("R6", format!("app {app}: {what}"))),
         }
     }
