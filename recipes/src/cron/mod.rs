@@ -147,10 +147,10 @@ impl CronJob {
     /// after the grace, another instance retries the run, and the attempt does not count. This call
     /// returns at most 3 s after the grace and the end of the handler, even without a connection.
     ///
-    /// A future that blocks its thread cannot be dropped. After [`work_max`](CronOptions::work_max),
-    /// its attempt still fails, and another instance continues. The blocked attempt is fenced, so
-    /// it can no longer [commit](crate::Term::commit), but its other work may overlap with later
-    /// attempts. `handler` itself must return its future without blocking.
+    /// A future that blocks its thread cannot be dropped. Its attempt still fails after
+    /// [`work_max`](CronOptions::work_max), and another instance continues. The blocked attempt is
+    /// fenced, so it can no longer [commit](crate::Term::commit), but its other work may overlap
+    /// with later attempts. `handler` itself must return its future without blocking.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for an invalid path or option.
