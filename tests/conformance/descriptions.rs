@@ -127,6 +127,7 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
             stream::select(guards, errors)
         })
         .with_background_task()
+        .with_handlers()
     }),
     ("CronJob", || {
         Holder::from_stream(|actor| {
@@ -142,6 +143,7 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
             stream::select(guards, errors)
         })
         .with_background_task()
+        .with_handlers()
     }),
     ("LeaderView", || {
         Follower::new(

@@ -135,7 +135,7 @@ pub(super) fn end_runtime(cell: &mut TableCell) -> Result<Verdict> {
     let mut run = ending.block_on(Box::pin(cell.begin_run()))?;
     ending.block_on(run.steps(&[Prepare, Start]))?;
     let session = run.client.session().id();
-    // The worker of a job queue owns the guard, and releases it when the runtime ends.
+    // A recipe that runs a handler owns the guard, and releases it when the runtime ends.
     let has_handler = run.recipe.properties().spawns_handler;
     let waiter = other.block_on(Box::pin(async {
         let waiter = run

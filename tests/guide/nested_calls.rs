@@ -131,8 +131,8 @@ async fn call_values(zk: &Client) -> Result<()> {
 async fn call_members(zk: &Client) -> Result<()> {
     PersistentNode::new(zk, "/node", "").ready().await?;
     drop(TtlNode::create_or_ephemeral(zk, "/ttl", "", HOUR).await?);
-    Group::new(zk, "/group").join("a", "")?.leave().await?;
-    Fleet::new(zk, "/fleet").join("a", "")?.leave().await?;
+    Group::new(zk, "/group").join("a", "").leave().await?;
+    Fleet::new(zk, "/fleet").join("a", "").leave().await?;
     let registry = Registry::new(zk, "/services");
     let registration = registry.register(ServiceInstance::new("web", "a"))?;
     registration.ready().await?;

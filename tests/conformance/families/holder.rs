@@ -83,11 +83,16 @@ impl Holder {
         self
     }
 
+    /// The guards stand for the handlers of a recipe's `run`.
+    pub(crate) fn with_handlers(mut self: Box<Self>) -> Box<Self> {
+        self.properties.spawns_handler = true;
+        self
+    }
+
     /// The guards stand for the handlers of a job queue.
     pub(crate) fn with_job_handlers(mut self: Box<Self>) -> Box<Self> {
         self.properties.waits_for_ensemble_clock = true;
-        self.properties.spawns_handler = true;
-        self
+        self.with_handlers()
     }
 
     fn contend_as_peer(&self, actors: &Actors) -> ResourceGuards {

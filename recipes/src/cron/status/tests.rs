@@ -115,7 +115,7 @@ fn a_run_that_snoozes_uses_no_attempt() {
         assert_eq!(fleet.wait_for_attempt(), (time, number));
     }
     assert_eq!(fleet.now, time + 2 * SECOND);
-    fleet.fail("broken".into());
+    fleet.fail("broken");
     assert_eq!(fleet.result(), RunResult::Failed);
 }
 
