@@ -70,7 +70,8 @@ pub struct LastRun {
     /// When the next attempt is due, if the result is [`RunResult::Retrying`].
     #[serde(default, with = "humantime_serde")]
     pub retry_at: Option<SystemTime>,
-    /// The attempts that a shutdown has stopped, or that have snoozed. They do not count as failures.
+    /// The attempts that a shutdown has stopped, or that have snoozed. They do not count as
+    /// failures.
     #[serde(default)]
     interruptions: u32,
 }

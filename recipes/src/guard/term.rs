@@ -228,8 +228,8 @@ impl Term {
     }
 
     /// Waits until the work should stop: a recipe's `run` plans to end this term, for a shutdown or
-    /// a rebalance. The handler then has the recipe's `shutdown_grace` to finish, and the term stays
-    /// held meanwhile. This also returns when the term has ended.
+    /// a rebalance. The handler then has the recipe's `shutdown_grace` to finish, and the term
+    /// stays held meanwhile. This also returns when the term has ended.
     ///
     /// ```
     /// # use {std::time::Duration, zk_recipes::{JobError, Term}};

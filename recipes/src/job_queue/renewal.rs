@@ -108,7 +108,8 @@ async fn copy_whole_acl(zk: &Handle, path: &str) -> Result<Option<Vec<Acl>>> {
     Ok((copy.len() == acl.len()).then_some(copy))
 }
 
-/// Reads the children of `ready` in their order. Returns `None` if one transaction cannot hold them.
+/// Reads the children of `ready` in their order. Returns `None` if one transaction cannot hold
+/// them.
 async fn read_few_jobs(
     store: &JobStore,
     zk: &Handle,

@@ -188,8 +188,8 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
     }
 
     /// Repeats `attempt`, which offers the work at `path` once and returns why that has ended.
-    /// Pauses after an error, and after the application has given back the work. `counter` learns of
-    /// each failure that another member might avoid.
+    /// Pauses after an error, and after the application has given back the work. `counter` learns
+    /// of each failure that another member might avoid.
     pub(super) async fn repeat<F, E: Into<WorkEnd>>(
         &self,
         path: &str,

@@ -188,12 +188,12 @@ guard! {
     /// An item of a [`Partitioner`] that belongs to this member. In a handler of
     /// [`run`](Partitioner::run), dropping it has no effect, and releasing it fails the handler.
     ///
-    /// If it comes from [`join`](Partitioner::join), its [`Term`](crate::Term) ends
-    /// with [`LossReason::Recalled`](crate::LossReason::Recalled) when another member should have
-    /// the item. The other member gets the item when this value is dropped, so first stop the work
-    /// and save its state. Until then, [`Term::commit`](crate::Term::commit) still succeeds.
+    /// If it comes from [`join`](Partitioner::join), its [`Term`](crate::Term) ends with
+    /// [`LossReason::Recalled`](crate::LossReason::Recalled) when another member should have the
+    /// item. The other member gets the item when this value is dropped, so first stop the work and
+    /// save its state. Until then, [`Term::commit`](crate::Term::commit) still succeeds.
     ///
-    /// If you drop the guard before it is recalled, the work counts as failed. See [`Partitions`].
+    /// If you drop that guard before it is recalled, the work counts as failed. See [`Partitions`].
     ///
     /// ```
     /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};

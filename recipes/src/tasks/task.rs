@@ -109,7 +109,7 @@ guard! {
     /// task, or when the task is changed, paused or removed. The next worker begins when this value
     /// is dropped, so stop the work first. Until then, [`save`](Self::save) still succeeds.
     ///
-    /// If you drop the guard before it is recalled, the work counts as failed. See
+    /// If you drop that guard before it is recalled, the work counts as failed. See
     /// [`Tasks`](super::Tasks).
     ///
     /// ```
