@@ -60,9 +60,19 @@ impl PartialEq for CodecError {
 impl Eq for CodecError {}
 
 impl CodecError {
-    /// Wraps the reason.
+    /// Wraps the reason. Of a long one, only the start and the end of its text remain, because a
+    /// parser may quote the whole data.
     pub fn new(reason: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
-        Self(Arc::from(reason.into()))
+        const KEPT_CHARS_PER_END: usize = 250;
+        let mut reason = reason.into();
+        let text = reason.to_string();
+        let char_count = text.chars().count();
+        if char_count > 2 * KEPT_CHARS_PER_END {
+            let start = String::from_iter(text.chars().take(KEPT_CHARS_PER_END));
+            let end = String::from_iter(text.chars().skip(char_count - KEPT_CHARS_PER_END));
+            reason = format!("{start} ... {end}").into();
+        }
+        Self(Arc::from(reason))
     }
 }
 
@@ -219,6 +229,14 @@ impl_big_endian_codec!(i32, i64);
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_error_does_not_quote_large_data() {
+        let data = format!("\"{}\"", "é".repeat(100_000));
+        let error = Decoder::<u32>::decode(&Json, data.as_bytes()).unwrap_err();
+        let text = error.to_string();
+        assert!(text.len() < 1100 && text.contains("expected u32"), "{text}");
+    }
 
     fn assert_round_trip<T: PartialEq + std::fmt::Debug>(
         codec: &impl Codec<T>,
