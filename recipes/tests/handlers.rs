@@ -402,6 +402,20 @@ async fn only_failures_decline_the_work(recipe: Recipe) {
     or_timeout(change).await.unwrap();
 }
 
+test_each!(tokio::test, a_replaced_member_gives_its_handlers_their_grace: Partitions, Tasks);
+async fn a_replaced_member_gives_its_handlers_their_grace(recipe: Recipe) {
+    let (_server, [a, b]) = start_with_proxied_clients().await;
+    let (first, call) = Instance::start_first(recipe, &a.zk, LONG_GRACE).await;
+    let mut twin = Instance::start(recipe, &b.zk, "first", LONG_GRACE);
+    or_timeout(call.term.stopping()).await;
+    twin.expect_no_call().await;
+    assert!(call.term.is_held() && !first.task.is_finished());
+    call.end_with(|| Ok(()));
+    let error = first.wait_for_return().await.unwrap_err();
+    assert!(error.to_string().contains("has replaced"), "{error}");
+    twin.next_call().await;
+}
+
 #[tokio::test]
 async fn a_rebalance_gives_a_partition_its_grace() {
     let (_server, [a, b]) = start_with_proxied_clients().await;

@@ -41,7 +41,8 @@ impl Shutdown {
     }
 
     /// Runs the `work` of the recipe at `path`, and begins the shutdown when `signal` completes.
-    /// The work should then end by itself. Without a connection it cannot, so it has a deadline.
+    /// The work can also begin it, by cancelling the token. The work should then end by itself.
+    /// Without a connection it cannot, so it has a deadline.
     pub(crate) async fn supervise(
         &self,
         path: &str,
@@ -49,7 +50,7 @@ impl Shutdown {
         work: impl Future<Output = Result<()>>,
     ) -> Result<()> {
         let deadline = async {
-            signal.await;
+            self.token.run_until_cancelled(signal).await;
             self.token.cancel();
             sleep(self.grace).await;
             // The caller may close the client next, which would release a blocked handler's guard.

@@ -8,6 +8,7 @@ use futures::{FutureExt, StreamExt};
 use tokio::time::timeout;
 use zk_client::Handle;
 
+use super::WorkOptions;
 use super::guard_stream::{Member, spawn_member};
 use crate::error::Result;
 use crate::guard::term::Recall;
@@ -15,34 +16,48 @@ use crate::job::{
     AttemptEnd, GuardedHandler, HandlerGuard, JobError, Shutdown, release_after_handler,
 };
 
-/// Stays a member until the shutdown, and then waits for the running handlers.
+/// Stays a member until the shutdown, or until it cannot be one. Then stops its handlers.
 pub(super) async fn run_handlers<M: Member<Guard: HandlerGuard>, F>(
     zk: &Handle,
+    path: &str,
     member: Result<M>,
-    shutdown: &Shutdown,
+    options: &WorkOptions,
+    signal: impl Future,
     mut handler: impl FnMut(M::Guard) -> F,
 ) -> Result<()>
 where
     F: Future<Output = Result<(), JobError>> + Send + 'static,
 {
-    let (guards, _) = spawn_member(zk, member, Recall::PlanEnd);
-    let mut guards = guards.boxed();
-    let mut running = FuturesUnordered::new();
-    loop {
-        tokio::select! {
-            biased;
-            () = shutdown.token.cancelled() => break,
-            Some(()) = running.next() => {}
-            Some(guard) = guards.next() => {
-                let handler = GuardedHandler::spawn(guard?, &mut handler);
-                running.push(release_after_end(handler, shutdown).boxed());
+    let shutdown = Shutdown::new(options.shutdown_grace);
+    let mut membership = Ok(());
+    let work = async {
+        let mut guards = spawn_member(zk, member, Recall::PlanEnd).0.boxed();
+        let mut running = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                biased;
+                () = shutdown.token.cancelled() => break,
+                Some(()) = running.next() => {}
+                Some(guard) = guards.next() => match guard {
+                    Ok(guard) => {
+                        let handler = GuardedHandler::spawn(guard, &mut handler);
+                        running.push(release_after_end(handler, &shutdown).boxed());
+                    }
+                    // If another client has taken the id, the guards are still held.
+                    Err(error) => {
+                        membership = Err(error);
+                        shutdown.token.cancel();
+                    }
+                },
             }
         }
-    }
-    // The member leaves first, so that the others already wait when a handler ends.
-    drop(guards);
-    running.collect::<()>().await;
-    Ok(())
+        // The member leaves first, so that the others already wait when a handler ends.
+        drop(guards);
+        running.collect::<()>().await;
+        Ok(())
+    };
+    let stopped = shutdown.supervise(path, signal, work).await;
+    membership.and(stopped)
 }
 
 /// A release counts as a failure of the work, unless the end of the term is planned.

@@ -35,7 +35,7 @@ use crate::error::{Error, Result};
 use crate::guard::guard;
 use crate::guard::held_nodes::HeldNodes;
 use crate::guard::term::Recall;
-use crate::job::{HandlerGuard, JobError, Shutdown};
+use crate::job::{HandlerGuard, JobError};
 use crate::layout::{Layout, LockKind, child_path};
 use crate::lock::lock_queue::LockQueue;
 use crate::resource::Resource;
@@ -124,7 +124,8 @@ impl Partitioner {
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for an invalid path, id, item or option. [`Error::Client`] if the
-    /// client is closed. After any other error, this logs a warning and tries again.
+    /// client is closed. [`Error::Replaced`] if a newer client has the same id; the handlers first
+    /// stop as for a shutdown. After any other error, this logs a warning and tries again.
     ///
     /// # Cancel safety
     /// Dropping the future drops the handlers without a grace, and then gives back their items.
@@ -137,9 +138,16 @@ impl Partitioner {
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        let (signal, shutdown) = (shutdown, Shutdown::new(self.options.shutdown_grace));
-        let work = run_handlers(&self.zk, self.start_member(id), &shutdown, handler);
-        shutdown.supervise(&self.path, signal, work).await
+        let member = self.start_member(id);
+        run_handlers(
+            &self.zk,
+            &self.path,
+            member,
+            &self.options,
+            shutdown,
+            handler,
+        )
+        .await
     }
 
     /// The lower level of [`run`](Self::run): joins as a member until the returned value is

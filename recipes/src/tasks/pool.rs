@@ -27,7 +27,7 @@ use super::pool_member::PoolMember;
 use super::task::{Task, TaskGuard, TaskPaths};
 use crate::error::{Error, Result, is_applied, is_write_conflict};
 use crate::guard::term::Recall;
-use crate::job::{JobError, Shutdown};
+use crate::job::JobError;
 use crate::layout::json::set_fields;
 use crate::layout::{child_path, is_reserved_name};
 use crate::lock::lock_queue::LockQueue;
@@ -344,9 +344,16 @@ impl TaskPool {
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        let (signal, shutdown) = (shutdown, Shutdown::new(self.options.shutdown_grace));
-        let work = run_handlers(&self.zk, PoolMember::start(self, id), &shutdown, handler);
-        shutdown.supervise(&self.path, signal, work).await
+        let member = PoolMember::start(self, id);
+        run_handlers(
+            &self.zk,
+            &self.path,
+            member,
+            &self.options,
+            shutdown,
+            handler,
+        )
+        .await
     }
 
     /// The lower level of [`run`](Self::run): joins as a member until the returned value is
