@@ -248,7 +248,9 @@ impl ElectedInstance {
             (AttemptEnd::Failed(error), Some(RunResult::Failed)) => {
                 error!(%error, "the run has failed, and is not repeated");
             }
-            (AttemptEnd::Failed(error), _) => warn!(%error, "an attempt of the run has failed"),
+            (AttemptEnd::Failed(error), _) if !error.is_snooze() => {
+                warn!(%error, "an attempt of the run has failed");
+            }
             _ => {}
         }
         Ok(result)
@@ -323,7 +325,7 @@ async fn warn_at_next_time(node: &JobNode) -> Infallible {
         warn!(
             next_time = %format_rfc3339(next_time),
             "the run has outlasted the job's next time, and no other run begins until it ends; \
-             if it hangs, restart this instance and set a timeout",
+             if it hangs, restart this instance, and set work_max or --run-timeout",
         );
     }
     pending().await

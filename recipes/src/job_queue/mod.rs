@@ -209,6 +209,8 @@ impl<T: Serialize> JobQueue<T> {
     /// # Errors
     /// As [`put`](Self::put). The kind is [`RequestTooLong`](zk_client::ErrorKind::RequestTooLong)
     /// if the jobs do not fit into one request, which has 1 MiB by default.
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) if they exceed
+    /// [`max_jobs`](JobQueueOptions::max_jobs).
     ///
     /// # Cancel safety
     /// If you drop the future, all jobs may have been added.
@@ -295,7 +297,8 @@ impl<T: DeserializeOwned> JobQueue<T> {
     /// | returns [`JobError::retry_after`] | is retried after that delay |
     /// | returns [`JobError::permanent`], or fails as the last one | is a dead letter |
     /// | returns [`JobError::snooze`] | is retried after that delay, and keeps its attempt |
-    /// | fails during a shutdown, or outlasts it | is ready again, and keeps its attempt |
+    /// | fails in any way during a shutdown | keeps its attempt, and waits only for its own delay |
+    /// | outlasts the grace of a shutdown | is ready again at once, and keeps its attempt |
     /// | loses its claim | counts as failed, and the handler is dropped |
     ///
     /// A worker that cannot decode a job leaves it to the others, which may run a newer version.

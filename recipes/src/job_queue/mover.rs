@@ -42,8 +42,10 @@ pub(super) async fn move_due_jobs(store: &JobStore) -> Result<Infallible> {
 async fn watch_and_move(store: &JobStore) -> Result<Infallible> {
     let zk = store.zk.until_answered();
     let path = store.path_of(JobDirectory::Delayed);
+    let mut delayed = WatchedChildren::start_watching(&zk, &path, parse_job_time).await?;
+    delayed.warn_about_other_names("<Unix time in ms>-<unique text>");
     let mut mover = JobMover {
-        delayed: WatchedChildren::start_watching(&zk, &path, parse_job_time).await?,
+        delayed,
         backoff: TaskBackoff::new(&zk, &path),
         store,
         zk,

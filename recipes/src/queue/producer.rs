@@ -56,7 +56,8 @@ impl QueueState {
             return self.add_items(txn).await;
         };
         let Some(others_max) = (items_max as usize).checked_sub(count) else {
-            return Err(invalid_argument("items", count, "at most items_max"));
+            let expected = "no more than the queue may hold; add them in smaller batches";
+            return Err(invalid_argument("items", count, expected));
         };
         self.add_items_when_they_fit(txn, others_max).await
     }

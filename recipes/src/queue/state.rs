@@ -75,6 +75,11 @@ impl QueueState {
         }
     }
 
+    /// Whether this is the directory `ready` of a job queue.
+    pub(super) const fn has_jobs(&self) -> bool {
+        self.delayed_path.is_some()
+    }
+
     pub(super) async fn len(&self) -> Result<usize> {
         self.options.check(&self.path)?;
         self.count_items(&self.zk.retrying(), LISTED_FOR_LEN_MAX)

@@ -56,9 +56,13 @@ impl UnclaimedItems {
         let zk = queue.zk.until_answered();
         let format = queue.options.format;
         let parse = move |name: &str| format.parse(name);
+        let mut items = WatchedChildren::start_watching(&zk, &queue.items_path(), parse).await?;
+        if queue.has_jobs() {
+            items.warn_about_other_names("a sequential znode with the prefix qn-");
+        }
         Ok(Self {
             queue: Arc::clone(queue),
-            items: WatchedChildren::start_watching(&zk, &queue.items_path(), parse).await?,
+            items,
             claims: WatchedChildren::start_watching(&zk, &queue.claims_path(), parse).await?,
             choice_window: 1,
         })

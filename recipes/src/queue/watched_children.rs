@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use futures::FutureExt;
 use tokio::task::coop::consume_budget;
+use tracing::warn;
 use zk_client::{Handle, WatchEvent, WatchItem, WatchStream};
 use zk_proto::path::parent_of;
 
 use crate::error::{Error, Result};
-use crate::layout::ItemKey;
+use crate::layout::{ItemKey, is_reserved_name};
 
 /// Sorts in the order of the queue.
 pub(super) type ItemKeyAndName = (ItemKey, String);
@@ -27,6 +28,8 @@ pub(crate) struct WatchedChildren<K> {
     pub(crate) is_outdated: bool,
     /// Why the events have ended. The stream reports that only once.
     end: Error,
+    /// The form of a name, until a warning about another name has used it.
+    expected_name: Option<&'static str>,
 }
 
 impl<K: Ord> WatchedChildren<K> {
@@ -43,7 +46,13 @@ impl<K: Ord> WatchedChildren<K> {
             names: BTreeSet::new(),
             is_outdated: true,
             end: Error::Stopped,
+            expected_name: None,
         })
+    }
+
+    /// Logs one warning if a znode has a foreign name. It is probably a producer's mistake.
+    pub(crate) const fn warn_about_other_names(&mut self, expected: &'static str) {
+        self.expected_name = Some(expected);
     }
 
     /// Returns the names after all events that have already arrived.
@@ -59,12 +68,22 @@ impl<K: Ord> WatchedChildren<K> {
             let listed = children.map_or_else(Vec::new, |children| children.names);
             self.names.clear();
             for name in listed {
-                if let Some(key) = (self.parse)(&name) {
-                    self.names.insert((key, name));
-                }
+                self.insert(name);
                 consume_budget().await;
             }
             self.is_outdated = false;
+        }
+    }
+
+    fn insert(&mut self, name: String) {
+        if let Some(key) = (self.parse)(&name) {
+            self.names.insert((key, name));
+        } else if let Some(expected) = self.expected_name.take_if(|_| !is_reserved_name(&name)) {
+            let path = &self.path;
+            warn!(
+                path,
+                name, "ignoring a znode with an invalid name, expected {expected}"
+            );
         }
     }
 
@@ -94,26 +113,22 @@ impl<K: Ord> WatchedChildren<K> {
         let Some(Ok(event)) = event else {
             return Err(self.end.clone());
         };
-        let child = event.path().and_then(|path| self.parse_child(path));
-        match (event, child) {
+        let name = event.path().and_then(|path| self.child_name(path));
+        match (event, name) {
             (WatchEvent::Gap { .. }, _) => self.is_outdated = true,
-            (WatchEvent::Created { .. }, Some(child)) => {
-                self.names.insert(child);
-            }
-            (WatchEvent::Deleted { .. }, Some(child)) => {
-                self.names.remove(&child);
-            }
+            (WatchEvent::Created { .. }, Some(name)) => self.insert(name),
+            (WatchEvent::Deleted { .. }, Some(name)) => self.remove(name),
             _ => {}
         }
         Ok(())
     }
 
-    /// Returns `None` unless the path is that of a direct child whose name has a key.
-    fn parse_child(&self, path: &str) -> Option<(K, String)> {
+    /// Returns `None` unless the path is that of a direct child.
+    fn child_name(&self, path: &str) -> Option<String> {
         if parent_of(path) != self.path {
             return None;
         }
         let (_, name) = path.rsplit_once('/')?;
-        Some(((self.parse)(name)?, name.to_owned()))
+        Some(name.to_owned())
     }
 }

@@ -109,3 +109,19 @@ async fn each_move_keeps_the_arguments_the_unknown_fields_and_the_acl() {
     );
     assert_eq!(zk.get_acl(&path).await.unwrap().0, acl);
 }
+
+#[tokio::test]
+async fn a_worker_warns_once_about_jobs_with_invalid_names() {
+    crate::common::use_test_runtime();
+    let (_server, zk) = start_with_client().await;
+    let jobs = open_jobs(&zk, JobQueueOptions::default());
+    jobs.put_after(Duration::ZERO, &1).await.unwrap();
+    for path in ["ready/job-1", "ready/job-2", "delayed/soon"] {
+        zk.ensure(format!("/jobs/{path}")).await.unwrap();
+    }
+    let log = crate::warnings::record_warnings(async {
+        TestWorker::start(&jobs).next_attempt().await.finish();
+    });
+    let log = log.await;
+    assert_eq!(log.matches("with an invalid name").count(), 2, "{log}");
+}
