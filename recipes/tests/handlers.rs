@@ -21,7 +21,7 @@ use zk_recipes::{
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{ProxiedClient, or_timeout, start_with_proxied_clients};
 
-const PATH: &str = "/work";
+const PATH: &str = "/recipe";
 /// No test lasts this long, unless it skips time.
 const LONG_GRACE: Duration = Duration::from_secs(600);
 /// A wrong handover would happen within this time.
@@ -55,7 +55,7 @@ macro_rules! test_each {
     };
 }
 
-/// What a handler does when the test tells it to.
+/// The last step of a handler, which the test sends.
 type HandlerEnd = Box<dyn FnOnce() -> Result<(), JobError> + Send>;
 
 /// One call of a handler, which waits for the test. The handler has already dropped its guard.
@@ -378,8 +378,8 @@ async fn only_failures_decline_the_work(recipe: Recipe) {
     let (_server, [a]) = start_with_proxied_clients().await;
     let (mut first, mut call) = Instance::start_first(recipe, &a.zk, Duration::ZERO).await;
     let member = match recipe {
-        Recipe::Partitions => "/work/party/first",
-        _ => "/work/members/first",
+        Recipe::Partitions => "/recipe/party/first",
+        _ => "/recipe/members/first",
     };
     let (_, change) = a.zk.get(member).watched().await.unwrap();
     let started_at = Instant::now();

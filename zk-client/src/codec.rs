@@ -60,7 +60,7 @@ impl PartialEq for CodecError {
 impl Eq for CodecError {}
 
 impl CodecError {
-    /// Wraps the reason. Of a long one, only the start and the end of its text remain, because a
+    /// Wraps the reason. A long reason keeps only the start and the end of its text, because a
     /// parser may quote the whole data.
     pub fn new(reason: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         const KEPT_CHARS_PER_END: usize = 250;

@@ -169,7 +169,8 @@ impl CronJob {
     {
         check_path(&self.path)?;
         self.options.check()?;
-        let (signal, shutdown) = (shutdown, Shutdown::new(self.options.shutdown_grace));
+        let signal = shutdown;
+        let shutdown = Shutdown::new(self.options.shutdown_grace);
         let work = scheduler::run(self, &shutdown, handler);
         shutdown.supervise(&self.path, signal, work).await
     }
