@@ -37,8 +37,8 @@ async fn connect_client(servers: String) -> Client {
         .servers(servers)
         .session_timeout(LONG_SESSION_TIMEOUT);
     let builder = builder
-        .backoff_min(Duration::from_millis(5))
-        .backoff_max(Duration::from_millis(50));
+        .backoff(Duration::from_millis(5))
+        .max_backoff(Duration::from_millis(50));
     builder.connect().await.unwrap()
 }
 

@@ -20,8 +20,8 @@ pub(crate) async fn connect(server: &TestServer, has_extensions: bool) -> (Clien
         .servers(proxy.connect_string())
         .extensions(has_extensions);
     let builder = builder
-        .backoff_min(Duration::from_millis(1))
-        .backoff_max(Duration::from_millis(10));
+        .backoff(Duration::from_millis(1))
+        .max_backoff(Duration::from_millis(10));
     (builder.connect().await.unwrap(), proxy)
 }
 
@@ -294,7 +294,7 @@ async fn each_method_has_the_same_result_with_and_without_the_extensions() {
         }
         let hidden = [Acl::new(Perms::WRITE, Id::anyone())];
         zk.create("/q/other", "").acl(hidden).await.unwrap();
-        let mut pages = zk.child_pages("/q").with_data().count_max(2);
+        let mut pages = zk.child_pages("/q").with_data().max_count(2);
         let mut data = Vec::new();
         while let Some(page) = pages.try_next().await.unwrap() {
             for child in page.children {
@@ -312,12 +312,12 @@ async fn each_method_has_the_same_result_with_and_without_the_extensions() {
         let take = || zk.take("/q", "job-").skip_claimed("/claims");
         assert_eq!(data(take().claim("/claims").await.unwrap()), ["0"]);
         let _lost = proxy.drop_reply(OpCode::MULTI);
-        assert_eq!(data(take().count_max(2).await.unwrap()), ["1", "2"]);
-        assert_eq!(data(take().count_max(2).await.unwrap()), ["3"]);
+        assert_eq!(data(take().max_count(2).await.unwrap()), ["1", "2"]);
+        assert_eq!(data(take().max_count(2).await.unwrap()), ["3"]);
         assert_eq!(take().await.unwrap(), []);
         let names = zk
             .child_pages("/q")
-            .count_max(1)
+            .max_count(1)
             .names()
             .await
             .unwrap()

@@ -43,8 +43,8 @@ fn recipes_lose_nothing_while_leadership_moves_between_both_kinds_of_servers() {
     let application = runtime.spawn(async move {
         let builder = Client::builder().session_timeout(Duration::from_secs(120));
         let builder = builder
-            .backoff_min(Duration::from_millis(20))
-            .backoff_max(Duration::from_millis(200));
+            .backoff(Duration::from_millis(20))
+            .max_backoff(Duration::from_millis(200));
         let clients = (0..6).map(|n| {
             // Every other client stays with our servers.
             let servers = Vec::from_iter(servers.iter().step_by(1 + n % 2).cloned());

@@ -56,31 +56,31 @@ pub struct ClientConfig {
     #[serde(with = "humantime_serde")]
     pub request_timeout: Option<Duration>,
     /// The first wait between two attempts to connect, after each server has failed once. The wait
-    /// doubles up to [`backoff_max`](Self::backoff_max) and has a random part. Default: 50 ms.
+    /// doubles up to [`max_backoff`](Self::max_backoff) and has a random part. Default: 50 ms.
     #[serde(with = "humantime_serde")]
-    pub backoff_min: Duration,
+    pub backoff: Duration,
     /// The longest wait between two attempts to connect. While the session can still be resumed,
     /// the wait is at most an eighth of the session timeout, or of the remaining validity of a
     /// lease. Default: 5 s.
     #[serde(with = "humantime_serde")]
-    pub backoff_max: Duration,
+    pub max_backoff: Duration,
     /// The maximal number of requests without a reply. Further requests wait, or fail if they were
     /// sent with `submit()`. A request whose time limit has passed still counts until its reply
     /// arrives. Default: 4096.
-    pub in_flight_max: usize,
+    pub max_in_flight: usize,
     /// The maximal total length of requests without a reply, in bytes. A single longer request is
     /// still sent. Default: 16 MiB.
-    pub in_flight_bytes_max: usize,
+    pub max_in_flight_bytes: usize,
     /// The maximal length of a request. Servers close the connection if a request is longer than
     /// their `jute.maxbuffer`, so do not set this higher. Default: 1,048,575 bytes, as on the
     /// servers.
-    pub request_bytes_max: usize,
+    pub max_request_bytes: usize,
     /// The maximal length of a reply. The client closes the connection if a reply is longer.
     /// Default: 64 MiB.
-    pub reply_bytes_max: usize,
+    pub max_reply_bytes: usize,
     /// The maximal number of unread events in a watch stream. Above this, a single gap replaces
     /// them all. Default: 4096.
-    pub watch_events_max: usize,
+    pub max_watch_events: usize,
     /// Whether the client may connect to a read-only server, which has lost its quorum. The client
     /// moves to another server as soon as one accepts writes. Default: `false`.
     pub read_only: bool,
@@ -119,13 +119,13 @@ impl Default for ClientConfig {
             disconnect_timeout: None,
             connect_timeout: Duration::from_secs(15),
             request_timeout: None,
-            backoff_min: Duration::from_millis(50),
-            backoff_max: Duration::from_secs(5),
-            in_flight_max: 4096,
-            in_flight_bytes_max: 16 << 20,
-            request_bytes_max: 0xf_ffff,
-            reply_bytes_max: 64 << 20,
-            watch_events_max: 4096,
+            backoff: Duration::from_millis(50),
+            max_backoff: Duration::from_secs(5),
+            max_in_flight: 4096,
+            max_in_flight_bytes: 16 << 20,
+            max_request_bytes: 0xf_ffff,
+            max_reply_bytes: 64 << 20,
+            max_watch_events: 4096,
             read_only: false,
             follow_members: false,
             extensions: true,
@@ -223,7 +223,7 @@ mod tests {
         let text = r#"{
             "session_timeout": "1m 30s", "disconnect_timeout": "3s",
             "connect_timeout": "2s", "request_timeout": "500ms",
-            "backoff_min": "10ms", "backoff_max": "1h"
+            "backoff": "10ms", "max_backoff": "1h"
         }"#;
         let config: ClientConfig = serde_json::from_str(text).unwrap();
         assert_eq!(config.session_timeout, Duration::from_secs(90));
@@ -236,7 +236,7 @@ mod tests {
             text.starts_with(char::is_numeric).then(|| text.to_owned())
         });
         let durations = durations.collect::<Vec<_>>();
-        assert_eq!(durations, ["1h", "10ms", "2s", "3s", "500ms", "1m 30s"]);
+        assert_eq!(durations, ["10ms", "2s", "3s", "1h", "500ms", "1m 30s"]);
         assert!(fields.values().all(|value| !value.is_object()));
         assert_eq!(
             serde_json::from_value::<ClientConfig>(json).unwrap(),

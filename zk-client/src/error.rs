@@ -39,13 +39,13 @@ pub enum ErrorKind {
     #[error("bad arguments: {0}")]
     BadArguments(&'static str),
     /// The request is longer than
-    /// [`ClientConfig::request_bytes_max`](crate::ClientConfig::request_bytes_max).
-    #[error("the request has {bytes} bytes, and the limit is {max}; see jute.maxbuffer")]
+    /// [`ClientConfig::max_request_bytes`](crate::ClientConfig::max_request_bytes).
+    #[error("the request has {bytes} bytes, and the limit is {max_bytes}; see jute.maxbuffer")]
     RequestTooLong {
         /// The length of the request.
         bytes: usize,
         /// The limit.
-        max: usize,
+        max_bytes: usize,
     },
     /// There are too many requests without a reply. Only `submit()` returns this; other calls wait.
     #[error("too many requests in flight")]

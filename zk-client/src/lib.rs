@@ -44,7 +44,7 @@
 //! | [session timeout](ClientConfig::session_timeout) | 20 s; the servers may grant another one |
 //! | [time to connect](ClientConfig::connect_timeout) | 15 s |
 //! | [time for a request](ClientConfig::request_timeout) | no limit |
-//! | [requests without a reply](ClientConfig::in_flight_max) | 4,096, or 16 MiB |
+//! | [requests without a reply](ClientConfig::max_in_flight) | 4,096, or 16 MiB |
 //!
 //! [`ClientConfig`] has all settings.
 //!

@@ -73,7 +73,7 @@ async fn a_reply_after_the_time_limit_is_a_success() {
 #[tokio::test]
 async fn a_client_that_gives_up_knows_the_outcome() {
     let (_server, proxy, zk) = start().await;
-    let zk = zk.with_retry(RetryPolicy::default().connection_losses_max(1));
+    let zk = zk.with_retry(RetryPolicy::default().max_connection_losses(1));
     let _fault = proxy.drop_reply(OpCode::MULTI);
     assert_eq!(put_job(&zk).await.unwrap(), [created_job(0)]);
     for is_abort_reply_lost in [false, true] {
@@ -127,8 +127,8 @@ async fn concurrent_transactions_leave_at_most_64_keys() {
     let (server, _proxy, observer) = start().await;
     let builder = zk_testkit::client_builder().servers(server.connect_string());
     let zk = builder
-        .in_flight_max(500)
-        .in_flight_bytes_max(1 << 20)
+        .max_in_flight(500)
+        .max_in_flight_bytes(1 << 20)
         .connect()
         .await
         .unwrap();

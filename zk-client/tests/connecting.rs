@@ -39,8 +39,8 @@ impl FakeResolver {
 
     fn client_builder(&self, servers: &str) -> ClientBuilder {
         client_builder(servers)
-            .backoff_min(Duration::from_millis(1))
-            .backoff_max(Duration::from_millis(5))
+            .backoff(Duration::from_millis(1))
+            .max_backoff(Duration::from_millis(5))
             .resolver(self.clone())
     }
 }
@@ -235,8 +235,8 @@ async fn a_client_outlasts_refused_logins_and_uses_a_changed_password() {
     let login = |password| ClientLogin::digest_md5("client", password);
     let builder = Client::builder().servers(proxy.connect_string());
     let builder = builder
-        .backoff_min(Duration::from_millis(1))
-        .backoff_max(Duration::from_millis(5));
+        .backoff(Duration::from_millis(1))
+        .max_backoff(Duration::from_millis(5));
     let refused = builder.clone().sasl(login("wrong")).connect().await;
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::AuthFailed);
 

@@ -321,7 +321,7 @@ async fn a_linearizable_read_follows_a_write_if_the_server_has_no_extensions() {
 #[tokio::test(start_paused = true)]
 async fn a_linearizable_read_keeps_its_order_when_requests_must_wait() {
     let (_fake, zk, mut connection) =
-        connect_with(|builder| builder.in_flight_max(1).in_flight_bytes_max(1 << 20)).await;
+        connect_with(|builder| builder.max_in_flight(1).max_in_flight_bytes(1 << 20)).await;
     let before = zk.exists("/").submit();
     let server = async {
         connection
@@ -356,7 +356,7 @@ async fn a_reply_has_its_zxid_even_if_the_znode_does_not_exist() {
 #[tokio::test(start_paused = true)]
 async fn at_the_request_limit_submit_fails_and_await_waits() {
     let (_fake, zk, mut connection) =
-        connect_with(|builder| builder.in_flight_max(2).in_flight_bytes_max(1 << 20)).await;
+        connect_with(|builder| builder.max_in_flight(2).max_in_flight_bytes(1 << 20)).await;
     let first = zk.get("/1").submit();
     let second = zk.get("/2").submit();
     let refused = zk.get("/3").submit().await.unwrap_err();
@@ -379,7 +379,7 @@ async fn at_the_request_limit_submit_fails_and_await_waits() {
 #[tokio::test(start_paused = true)]
 async fn the_length_of_unanswered_requests_is_limited() {
     let (_fake, zk, mut connection) =
-        connect_with(|builder| builder.in_flight_max(100).in_flight_bytes_max(1000)).await;
+        connect_with(|builder| builder.max_in_flight(100).max_in_flight_bytes(1000)).await;
     let half = zk.set("/a", vec![0; 500]).submit();
     let refused = zk.set("/a", vec![0; 500]).submit().await.unwrap_err();
     assert_eq!(refused.kind(), ErrorKind::Overloaded);
@@ -403,7 +403,7 @@ async fn the_length_of_unanswered_requests_is_limited() {
 #[tokio::test(start_paused = true)]
 async fn a_timed_out_request_counts_until_its_reply_or_a_lost_connection() {
     let (fake, zk, mut connection) =
-        connect_with(|builder| builder.in_flight_max(1).in_flight_bytes_max(1 << 20)).await;
+        connect_with(|builder| builder.max_in_flight(1).max_in_flight_bytes(1 << 20)).await;
     let read = async |path| zk.get(path).timeout(Duration::from_millis(200)).await;
     let (late, (xid, _)) = tokio::join!(read("/1"), connection.expect_request(OpCode::GET_DATA));
     assert_eq!(late.unwrap_err().kind(), ErrorKind::Timeout);
@@ -428,7 +428,7 @@ async fn a_timed_out_request_counts_until_its_reply_or_a_lost_connection() {
 #[tokio::test(start_paused = true)]
 async fn waiting_requests_fail_when_the_client_is_closed() {
     let (_fake, zk, mut connection) =
-        connect_with(|builder| builder.in_flight_max(1).in_flight_bytes_max(1000)).await;
+        connect_with(|builder| builder.max_in_flight(1).max_in_flight_bytes(1000)).await;
     let first = zk.get("/").submit();
     connection.expect_request(OpCode::GET_DATA).await;
     let waiting = (0..3).map(|_| zk.get("/").into_future());

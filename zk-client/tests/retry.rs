@@ -17,8 +17,8 @@ const THROTTLED: ErrorCode = ErrorCode::THROTTLED_OP;
 
 fn with_short_backoff(builder: ClientBuilder) -> ClientBuilder {
     builder
-        .backoff_min(Duration::from_millis(10))
-        .backoff_max(Duration::from_secs(5))
+        .backoff(Duration::from_millis(10))
+        .max_backoff(Duration::from_secs(5))
 }
 
 /// Rejects `times` requests for `op`, and returns how long this took.
@@ -204,7 +204,7 @@ async fn the_policy_limits_the_lost_connections() {
     let (set, delete) = (set.await.unwrap_err(), delete.await.unwrap_err());
     for (policy, error, expected) in [
         (RetryPolicy::default(), &delete, 8),
-        (RetryPolicy::default().connection_losses_max(2), &set, 2),
+        (RetryPolicy::default().max_connection_losses(2), &set, 2),
         (RetryPolicy::until_answered(), &long_set, 8),
         (RetryPolicy::until_answered(), &set, 20),
         (RetryPolicy::until_answered(), &delete, 20),
@@ -245,14 +245,19 @@ async fn the_longest_duration_means_no_limit() {
     let max = Duration::MAX;
     let (fake, zk, mut connection) = connect_with(|builder| {
         builder
-            .backoff_min(max)
-            .backoff_max(max)
+            .backoff(max)
+            .max_backoff(max)
             .connect_timeout(max)
             .request_timeout(max)
             .disconnect_timeout(max)
     })
     .await;
-    let zk = zk.with_retry(RetryPolicy::default().deadline(max).backoff(max, max));
+    let zk = zk.with_retry(
+        RetryPolicy::default()
+            .deadline(max)
+            .backoff(max)
+            .max_backoff(max),
+    );
     let read = zk.get("/a").timeout(max).submit();
     throttle_requests(&mut connection, OpCode::GET_DATA, 1).await;
     drop((fake, connection));

@@ -135,8 +135,8 @@ async fn each_problem_is_logged_once_with_the_name_of_its_server() {
     let plain = ClientBuilder::from_config(config)
         .servers("localhost")
         .resolver(CountingResolver { address, lookups })
-        .backoff_min(Duration::from_millis(1))
-        .backoff_max(Duration::from_millis(5));
+        .backoff(Duration::from_millis(1))
+        .max_backoff(Duration::from_millis(5));
     let secure = plain.clone().java_tls(files.clone());
 
     // One server works. After each expiry, the client tries the other two before it.

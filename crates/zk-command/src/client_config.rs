@@ -104,10 +104,10 @@ impl ClientProperties {
             config.request_timeout = Some(timeout).filter(|timeout| !timeout.is_zero());
         }
         if let Some(bytes) = self.take_size("jute.maxbuffer")? {
-            config.reply_bytes_max = bytes;
+            config.max_reply_bytes = bytes;
             // Java's client does not limit the length of requests. So this setting can only raise
             // the limit.
-            config.request_bytes_max = config.request_bytes_max.max(bytes);
+            config.max_request_bytes = config.max_request_bytes.max(bytes);
         }
         // The other variables may also have the settings of a server.
         self.0.retain(|key, value| {
@@ -281,11 +281,11 @@ mod tests {
             zookeeper.client.secure=false\nzookeeper.kinit=/usr/bin/kinit\n";
         let config = config_from_text(text).unwrap();
         assert_eq!(config.request_timeout, Some(Duration::from_millis(1500)));
-        assert_eq!(config.reply_bytes_max, 4096);
-        assert_eq!(config.request_bytes_max, 0xf_ffff);
+        assert_eq!(config.max_reply_bytes, 4096);
+        assert_eq!(config.max_request_bytes, 0xf_ffff);
         assert_eq!(config.java_tls, None);
         let config = config_from_text("jute.maxbuffer=0x400000").unwrap();
-        assert_eq!(config.request_bytes_max, 4 << 20);
+        assert_eq!(config.max_request_bytes, 4 << 20);
         let config = config_from_text("zookeeper.request.timeout: 0").unwrap();
         assert_eq!(config.request_timeout, None);
     }

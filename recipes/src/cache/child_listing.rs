@@ -103,7 +103,7 @@ impl ChildReader<'_> {
 
     /// Reads all pages, and charges their data to the limit.
     async fn read_pages(&self, pages: ChildPages) -> Result<PageContents> {
-        let mut pages = pages.count_max(PAGE_CHILDREN_MAX);
+        let mut pages = pages.max_count(PAGE_CHILDREN_MAX);
         let mut contents = PageContents::default();
         while let Some(page) = pages.try_next().await? {
             let nodes = page.children.iter().filter_map(|child| child.node.as_ref());
@@ -288,7 +288,7 @@ impl DeletionSearch<'_> {
 /// so a short range gets short pages.
 async fn list_range(pages: ChildPages, length: usize) -> Result<Vec<Child>> {
     let count = u32::try_from(length.max(SHORT_RANGE_CHILDREN)).unwrap_or(u32::MAX);
-    let mut pages = pages.count_max(count.min(PAGE_CHILDREN_MAX));
+    let mut pages = pages.max_count(count.min(PAGE_CHILDREN_MAX));
     let mut children = Vec::new();
     while let Some(page) = pages.try_next().await? {
         children.extend(page.children);

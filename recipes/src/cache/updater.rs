@@ -79,7 +79,7 @@ pub(super) async fn update_cache(
     spec: CacheSpec,
     states: watch::Sender<CopyState<Snapshot>>,
 ) -> Error {
-    let policy = RetryPolicy::until_answered().connection_losses_max(CONNECTION_LOSSES_MAX);
+    let policy = RetryPolicy::until_answered().max_connection_losses(CONNECTION_LOSSES_MAX);
     let zk = zk.with_retry(policy);
     let mut backoff = TaskBackoff::new(&zk, &spec.root);
     loop {

@@ -98,7 +98,7 @@ impl<P> Registry<P> {
     async fn list(&self, path: &str) -> Result<Vec<String>> {
         let zk = self.zk.retrying();
         sync_unless_read_only(&zk, path).await?;
-        let mut pages = zk.child_pages(path).count_max(PAGE_CHILDREN_MAX);
+        let mut pages = zk.child_pages(path).max_count(PAGE_CHILDREN_MAX);
         let mut names = BTreeSet::new();
         loop {
             let page = match pages.try_next().await {

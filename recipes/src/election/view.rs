@@ -108,7 +108,7 @@ impl LeaderView {
     /// Returns names that include the first candidate, or `None` if the directory is missing.
     async fn list_first_candidates(&self) -> Result<Option<Vec<String>>> {
         let pages = || self.zk.child_pages(&*self.directory);
-        let oldest = pages().count_max(OLDEST_CHILDREN_MAX).first_page_names();
+        let oldest = pages().max_count(OLDEST_CHILDREN_MAX).first_page_names();
         let mut page = oldest.optional().await?;
         // A writer that has become a reader has a new znode with an old number.
         if let Some(oldest) = page.as_ref().filter(|page| !page.is_complete)

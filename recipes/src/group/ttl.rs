@@ -160,9 +160,11 @@ impl TtlRenewer {
     /// Publishes after each renewal until when the servers keep the znode.
     async fn renew_periodically(mut self, valid_until: watch::Sender<Instant>) {
         let pause_max = (self.ttl / 20).clamp(PAUSE_MIN, PAUSE_MAX);
-        let policy = RetryPolicy::until_answered().backoff(PAUSE_MIN, pause_max);
+        let policy = RetryPolicy::until_answered()
+            .backoff(PAUSE_MIN)
+            .max_backoff(pause_max);
         // A server has accepted the data before, so its length closes no connection.
-        self.zk = self.zk.with_retry(policy.connection_losses_max(u32::MAX));
+        self.zk = self.zk.with_retry(policy.max_connection_losses(u32::MAX));
         let mut backoff = TaskBackoff::new(&self.zk, &self.path);
         loop {
             let renew_at = *valid_until.borrow() - self.ttl / 2;

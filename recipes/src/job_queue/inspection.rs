@@ -186,7 +186,7 @@ impl JobStore {
         let count = u32::try_from(running.len().saturating_add(limit)).unwrap_or(u32::MAX);
         let pages = zk
             .child_pages(self.path_of(JobDirectory::Ready))
-            .count_max(count);
+            .max_count(count);
         let page = pages.first_page_names().optional().await?;
         let mut names = sort_ready_names(page.map(|page| page.names).unwrap_or_default());
         names.retain(|name| !running.contains(name));

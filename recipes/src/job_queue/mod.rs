@@ -95,7 +95,7 @@ use store::{JobStore, JobTarget};
 /// # Costs and limits
 /// - All jobs stay in the servers' memory, and each worker keeps the names of the delayed ones. Use
 ///   a queue for thousands of waiting jobs, not for millions.
-/// - A job has at most half of [`request_bytes_max`](zk_client::ClientConfig::request_bytes_max),
+/// - A job has at most half of [`max_request_bytes`](zk_client::ClientConfig::max_request_bytes),
 ///   which is 512 KiB by default.
 /// - A worker claims and begins its jobs in batches. Finishing a job takes a read and a write.
 /// - An idle worker receives about 350 bytes for each job, and claims it after a random delay of up

@@ -105,7 +105,7 @@ impl JobStore {
     /// The limit for a job, and for the jobs of one transaction. The other half of a request is for
     /// paths, ACLs and errors.
     pub(super) fn job_bytes_max(&self) -> usize {
-        self.zk.request_bytes_max().div_ceil(2)
+        self.zk.max_request_bytes().div_ceil(2)
     }
 
     /// Divides jobs into batches that each fit into one transaction. `data_of` returns their data.

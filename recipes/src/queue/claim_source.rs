@@ -123,7 +123,7 @@ impl<I> ClaimAttempt<I> {
         let Self { queue, session, .. } = self;
         let count = count.min(queue.batch_items_max(prefix.len() + SEQUENCE_BYTES_MAX));
         let take = session.take(queue.items_path(), prefix);
-        let take = take.count_max(u32::try_from(count).unwrap_or(u32::MAX));
+        let take = take.max_count(u32::try_from(count).unwrap_or(u32::MAX));
         match take.claim_in_one_request(&queue.claims_path()).await {
             // The claims have ended with their session.
             Err(_) if session.end().is_some() => Ok(Vec::new()),

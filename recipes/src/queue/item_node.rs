@@ -79,7 +79,7 @@ impl ExpectedNode {
 /// Starts a transaction for [`commit_if_present`]. After a lost connection, the client finds out
 /// its outcome but does not send it again, because the comparison is outdated by then.
 pub(crate) fn item_txn(zk: &Handle) -> Txn {
-    let policy = RetryPolicy::until_answered().connection_losses_max(1);
+    let policy = RetryPolicy::until_answered().max_connection_losses(1);
     zk.with_retry(policy).txn()
 }
 

@@ -160,7 +160,7 @@ impl QueueState {
         let take = zk
             .take(self.items_path(), prefix)
             .skip_claimed(self.claims_path())
-            .count_max(u32::try_from(count).unwrap_or(u32::MAX));
+            .max_count(u32::try_from(count).unwrap_or(u32::MAX));
         let taken = take.in_one_request().await?;
 
         let mut removed = Vec::new();

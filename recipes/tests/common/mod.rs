@@ -118,8 +118,8 @@ impl ProxiedClient {
         let proxy = server.proxy().await.unwrap();
         let zk = builder
             .servers(proxy.connect_string())
-            .backoff_min(Duration::from_millis(5))
-            .backoff_max(Duration::from_millis(50))
+            .backoff(Duration::from_millis(5))
+            .max_backoff(Duration::from_millis(50))
             .connect()
             .await
             .unwrap();

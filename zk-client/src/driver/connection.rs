@@ -252,7 +252,7 @@ impl Driver {
 
     fn handle_frames(&mut self, now: Duration) {
         while let Some(ServerConnection { input, .. }) = &mut self.connection {
-            let error = match split_frame(input, self.reply_bytes_max) {
+            let error = match split_frame(input, self.max_reply_bytes) {
                 Ok(Some(frame)) => {
                     self.on_frame(now, &frame);
                     continue;

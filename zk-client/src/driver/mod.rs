@@ -98,10 +98,10 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         disconnect_timeout: config.disconnect_timeout,
         read_only: config.read_only,
         extensions: config.extensions,
-        request_bytes_max: config.request_bytes_max,
+        max_request_bytes: config.max_request_bytes,
         server_count: hosts.address_count(),
-        backoff_min: config.backoff_min,
-        backoff_max: config.backoff_max,
+        backoff: config.backoff,
+        max_backoff: config.max_backoff,
         seed: random.with_rng(|random| random.random()),
         auths: settings.auths,
         resume: settings.resume,
@@ -109,8 +109,8 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
 
     let (commands, inbox) = mpsc::unbounded_channel();
     let in_flight_limit = Arc::new(InFlightLimit::new(
-        config.in_flight_max,
-        config.in_flight_bytes_max,
+        config.max_in_flight,
+        config.max_in_flight_bytes,
     ));
     let clock_origin = Instant::now();
     let (sessions_out, sessions) = watch::channel(Arc::new(SessionInfo::not_opened(clock_origin)));
@@ -129,7 +129,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         clock_origin,
         hosts,
         dialer,
-        reply_bytes_max: config.reply_bytes_max,
+        max_reply_bytes: config.max_reply_bytes,
         connection: None,
         deferred_close: Some(deferred_close),
         pending_dial: None,
@@ -179,7 +179,7 @@ struct Driver {
     clock_origin: Instant,
     hosts: HostList,
     dialer: Dialer,
-    reply_bytes_max: usize,
+    max_reply_bytes: usize,
     connection: Option<ServerConnection>,
     /// `None` after the task has left its connection there.
     deferred_close: Option<Arc<DeferredClose>>,

@@ -99,33 +99,33 @@ impl ClientBuilder {
         self
     }
 
-    /// See [`ClientConfig::backoff_min`].
-    pub fn backoff_min(mut self, wait: Duration) -> Self {
-        self.config.backoff_min = wait;
+    /// See [`ClientConfig::backoff`].
+    pub fn backoff(mut self, wait: Duration) -> Self {
+        self.config.backoff = wait;
         self
     }
 
-    /// See [`ClientConfig::backoff_max`].
-    pub fn backoff_max(mut self, wait: Duration) -> Self {
-        self.config.backoff_max = wait;
+    /// See [`ClientConfig::max_backoff`].
+    pub fn max_backoff(mut self, wait: Duration) -> Self {
+        self.config.max_backoff = wait;
         self
     }
 
-    /// See [`ClientConfig::in_flight_max`].
-    pub fn in_flight_max(mut self, count: usize) -> Self {
-        self.config.in_flight_max = count;
+    /// See [`ClientConfig::max_in_flight`].
+    pub fn max_in_flight(mut self, count: usize) -> Self {
+        self.config.max_in_flight = count;
         self
     }
 
-    /// See [`ClientConfig::in_flight_bytes_max`].
-    pub fn in_flight_bytes_max(mut self, bytes: usize) -> Self {
-        self.config.in_flight_bytes_max = bytes;
+    /// See [`ClientConfig::max_in_flight_bytes`].
+    pub fn max_in_flight_bytes(mut self, bytes: usize) -> Self {
+        self.config.max_in_flight_bytes = bytes;
         self
     }
 
-    /// See [`ClientConfig::request_bytes_max`].
-    pub fn request_bytes_max(mut self, bytes: usize) -> Self {
-        self.config.request_bytes_max = bytes;
+    /// See [`ClientConfig::max_request_bytes`].
+    pub fn max_request_bytes(mut self, bytes: usize) -> Self {
+        self.config.max_request_bytes = bytes;
         self
     }
 
@@ -135,15 +135,15 @@ impl ClientBuilder {
         self
     }
 
-    /// See [`ClientConfig::reply_bytes_max`].
-    pub fn reply_bytes_max(mut self, bytes: usize) -> Self {
-        self.config.reply_bytes_max = bytes;
+    /// See [`ClientConfig::max_reply_bytes`].
+    pub fn max_reply_bytes(mut self, bytes: usize) -> Self {
+        self.config.max_reply_bytes = bytes;
         self
     }
 
-    /// See [`ClientConfig::watch_events_max`].
-    pub fn watch_events_max(mut self, count: usize) -> Self {
-        self.config.watch_events_max = count;
+    /// See [`ClientConfig::max_watch_events`].
+    pub fn max_watch_events(mut self, count: usize) -> Self {
+        self.config.max_watch_events = count;
         self
     }
 
@@ -390,18 +390,18 @@ fn check_ranges(config: &ClientConfig) -> Result<(), &'static str> {
     }
 
     let bounds = [
-        config.in_flight_max,
-        config.in_flight_bytes_max,
-        config.request_bytes_max,
-        config.reply_bytes_max,
-        config.watch_events_max,
+        config.max_in_flight,
+        config.max_in_flight_bytes,
+        config.max_request_bytes,
+        config.max_reply_bytes,
+        config.max_watch_events,
     ];
-    let permits = config.in_flight_bytes_max.max(config.in_flight_max);
+    let permits = config.max_in_flight_bytes.max(config.max_in_flight);
     if bounds.contains(&0) || permits > SEMAPHORE_PERMITS_MAX {
         return Err("a bound is out of range");
     }
 
-    if config.backoff_min.is_zero() || config.backoff_min > config.backoff_max {
+    if config.backoff.is_zero() || config.backoff > config.max_backoff {
         return Err("backoff out of range");
     }
     if Path::parse(&config.marker_directory).is_err() || config.marker_directory == "/" {
@@ -428,12 +428,12 @@ mod tests {
         refused(|config| config.session_timeout = Duration::ZERO);
         refused(|config| config.session_timeout = Duration::from_secs(1 << 32));
         refused(|config| config.disconnect_timeout = Some(Duration::ZERO));
-        refused(|config| config.in_flight_max = 0);
+        refused(|config| config.max_in_flight = 0);
         refused(|config| config.marker_directory = "markers".to_owned());
-        refused(|config| config.in_flight_max = usize::MAX);
-        refused(|config| config.in_flight_bytes_max = usize::MAX);
-        refused(|config| config.watch_events_max = 0);
-        refused(|config| config.backoff_min = Duration::ZERO);
-        refused(|config| config.backoff_max = Duration::from_millis(1));
+        refused(|config| config.max_in_flight = usize::MAX);
+        refused(|config| config.max_in_flight_bytes = usize::MAX);
+        refused(|config| config.max_watch_events = 0);
+        refused(|config| config.backoff = Duration::ZERO);
+        refused(|config| config.max_backoff = Duration::from_millis(1));
     }
 }

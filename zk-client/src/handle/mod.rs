@@ -52,11 +52,12 @@ pub(crate) struct SharedClientState {
     /// The client's task owns the sender, so the streams end with the task.
     state_changes: broadcast::WeakSender<StateChange>,
     next_watcher_id: AtomicU64,
-    pub(crate) watch_events_max: usize,
-    pub(crate) request_bytes_max: usize,
-    pub(crate) reply_bytes_max: usize,
+    pub(crate) max_watch_events: usize,
+    pub(crate) max_request_bytes: usize,
+    pub(crate) max_reply_bytes: usize,
     /// The first and the longest wait between two attempts.
-    pub(crate) backoff: (Duration, Duration),
+    pub(crate) backoff: Duration,
+    pub(crate) max_backoff: Duration,
     pub(crate) random: RandomSource,
     pub(crate) runtimes: BackgroundRuntimes,
     deferred_close: Weak<DeferredClose>,
@@ -405,10 +406,10 @@ impl Client {
         let connect_timeout = settings.config.connect_timeout;
         let chroot = Some(settings.servers.chroot().to_owned()).filter(|chroot| chroot != "/");
         let timeout = settings.config.request_timeout;
-        let watch_events_max = settings.config.watch_events_max;
-        let request_bytes_max = settings.config.request_bytes_max;
-        let reply_bytes_max = settings.config.reply_bytes_max;
-        let backoff = (settings.config.backoff_min, settings.config.backoff_max);
+        let max_watch_events = settings.config.max_watch_events;
+        let max_request_bytes = settings.config.max_request_bytes;
+        let max_reply_bytes = settings.config.max_reply_bytes;
+        let (backoff, max_backoff) = (settings.config.backoff, settings.config.max_backoff);
         let acl = settings.default_acl.clone().into();
         let random = settings.dialer.random.clone();
         let runtimes = settings.runtimes.clone();
@@ -423,10 +424,11 @@ impl Client {
             state: channels.state,
             state_changes: channels.state_changes,
             next_watcher_id: AtomicU64::new(0),
-            watch_events_max,
-            request_bytes_max,
-            reply_bytes_max,
+            max_watch_events,
+            max_request_bytes,
+            max_reply_bytes,
             backoff,
+            max_backoff,
             random,
             runtimes,
             deferred_close: channels.deferred_close,

@@ -113,10 +113,10 @@ impl Handle {
         &self.shared_state().marker_directory
     }
 
-    /// See [`ClientConfig::request_bytes_max`](crate::ClientConfig::request_bytes_max).
+    /// See [`ClientConfig::max_request_bytes`](crate::ClientConfig::max_request_bytes).
     #[must_use]
-    pub fn request_bytes_max(&self) -> usize {
-        self.shared_state().request_bytes_max
+    pub fn max_request_bytes(&self) -> usize {
+        self.shared_state().max_request_bytes
     }
 
     /// Reads the leader's clock, in ms since 1970. This costs one write, to an idempotency key.

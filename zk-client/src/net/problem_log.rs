@@ -66,7 +66,7 @@ impl ProblemLog {
             ConnectProblem::Protocol(server) => warn!(
                 target: "zk_client", %server, %reason,
                 "cannot read the answer of a server; trying again: check the port, whether it has \
-                 TLS, and reply_bytes_max"
+                 TLS, and max_reply_bytes"
             ),
             ConnectProblem::Login(server) => warn!(
                 target: "zk_client::security", %server, %reason,

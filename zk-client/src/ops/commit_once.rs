@@ -356,7 +356,7 @@ impl IdempotencyKey {
 
     /// A handle for absolute paths that repeats requests for as long as the session lives.
     fn handle_without_limits(&self) -> Handle {
-        let policy = RetryPolicy::until_answered().connection_losses_max(u32::MAX);
+        let policy = RetryPolicy::until_answered().max_connection_losses(u32::MAX);
         self.session
             .without_chroot()
             .with_retry(policy)

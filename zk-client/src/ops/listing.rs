@@ -105,7 +105,7 @@ type SharedStat = Shared<Pending<Option<Stat>>>;
 
 impl DirectoryListing {
     async fn read(zk: Handle, directory: String) -> Result<Arc<Self>> {
-        let mut pages = zk.child_pages(&directory).count_max(NAMES_PER_PAGE);
+        let mut pages = zk.child_pages(&directory).max_count(NAMES_PER_PAGE);
         let mut listing = Self {
             zxid: Zxid(i64::MAX),
             paths: BTreeSet::new(),

@@ -49,7 +49,7 @@ pub(super) async fn read_lost_results(txn: &Txn, zxid: Option<Zxid>) -> Vec<TxnR
 
     // The reads end with the session. The number of lost connections has a limit too, because a
     // long list can be their cause.
-    let policy = RetryPolicy::until_answered().connection_losses_max(CONNECTION_LOSSES_MAX);
+    let policy = RetryPolicy::until_answered().max_connection_losses(CONNECTION_LOSSES_MAX);
     let zk = handle.session().without_chroot().with_retry(policy);
     for (prefix, creates) in sequential_creates {
         let paths = find_sequential_znodes(&zk, prefix, creates.len(), zxid, &fixed_paths).await;

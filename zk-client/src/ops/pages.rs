@@ -100,7 +100,7 @@ impl ChildPages {
     }
 
     /// Sets the most children in a page. By default, a page is limited to 1 MiB.
-    pub fn count_max(mut self, count: u32) -> Self {
+    pub fn max_count(mut self, count: u32) -> Self {
         self.request.count_max = count.max(1);
         self
     }
@@ -313,7 +313,7 @@ impl Child {
 impl Handle {
     /// Lists the children of a znode in pages, optionally with their data.
     pub fn child_pages(&self, path: impl Into<String>) -> ChildPages {
-        let bytes_max = PAGE_BYTES_MAX.min(self.shared_state().reply_bytes_max / 2);
+        let bytes_max = PAGE_BYTES_MAX.min(self.shared_state().max_reply_bytes / 2);
         let request = PageRequest {
             path: path.into(),
             count_max: u32::MAX,

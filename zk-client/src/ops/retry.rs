@@ -14,8 +14,8 @@ use crate::session::is_idempotent;
 
 /// How a handle repeats requests after temporary errors. See [`Handle::with_retry`].
 ///
-/// By default, the pauses grow from [`backoff_min`](crate::ClientConfig::backoff_min) to
-/// [`backoff_max`](crate::ClientConfig::backoff_max). The handle gives up a request when its time
+/// By default, the backoff grows from [`backoff`](crate::ClientConfig::backoff) to
+/// [`max_backoff`](crate::ClientConfig::max_backoff). The handle gives up a request when its time
 /// limit has passed, or after eight lost connections.
 ///
 /// ```
@@ -28,8 +28,9 @@ use crate::session::is_idempotent;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[must_use = "a policy does nothing until a handle gets it"]
 pub struct RetryPolicy {
-    backoff: Option<(Duration, Duration)>,
-    connection_losses_max: Option<u32>,
+    backoff: Option<Duration>,
+    max_backoff: Option<Duration>,
+    max_connection_losses: Option<u32>,
     /// Replaces the optional time limit of the handle.
     pub(crate) time_limit: Option<Option<Duration>>,
 }
@@ -38,7 +39,8 @@ impl Default for RetryPolicy {
     fn default() -> Self {
         Self {
             backoff: None,
-            connection_losses_max: Some(CONNECTION_LOSSES_MAX),
+            max_backoff: None,
+            max_connection_losses: Some(CONNECTION_LOSSES_MAX),
             time_limit: None,
         }
     }
@@ -51,20 +53,27 @@ impl RetryPolicy {
     pub const fn until_answered() -> Self {
         Self {
             backoff: None,
-            connection_losses_max: None,
+            max_backoff: None,
+            max_connection_losses: None,
             time_limit: Some(None),
         }
     }
 
-    /// Sets the first and the longest pause. The pause doubles, and has a random part.
-    pub const fn backoff(mut self, min: Duration, max: Duration) -> Self {
-        self.backoff = Some((min, max));
+    /// Sets the delay before the first retry. It doubles with each further one, and has a jitter.
+    pub const fn backoff(mut self, backoff: Duration) -> Self {
+        self.backoff = Some(backoff);
+        self
+    }
+
+    /// Sets the longest delay before a retry.
+    pub const fn max_backoff(mut self, max_backoff: Duration) -> Self {
+        self.max_backoff = Some(max_backoff);
         self
     }
 
     /// Sets after how many lost connections a request fails with [`ErrorKind::ConnectionLoss`].
-    pub const fn connection_losses_max(mut self, count: u32) -> Self {
-        self.connection_losses_max = Some(count);
+    pub const fn max_connection_losses(mut self, count: u32) -> Self {
+        self.max_connection_losses = Some(count);
         self
     }
 
@@ -77,7 +86,7 @@ impl RetryPolicy {
     fn allows_connection_losses(&self, error: &Error, count: u32) -> bool {
         let is_long = error.request_bytes() > SHORT_REQUEST_BYTES_MAX;
         let limit = self
-            .connection_losses_max
+            .max_connection_losses
             .or(is_long.then_some(CONNECTION_LOSSES_MAX));
         limit.is_none_or(|limit| count < limit)
     }
@@ -184,7 +193,9 @@ impl Retry {
 
     fn next_pause(&mut self) -> Duration {
         let client = self.handle.shared_state();
-        let (min, max) = self.handle.retry_policy().backoff.unwrap_or(client.backoff);
+        let policy = self.handle.retry_policy();
+        let min = policy.backoff.unwrap_or(client.backoff);
+        let max = policy.max_backoff.unwrap_or(client.max_backoff);
         self.last_pause = self
             .last_pause
             .saturating_mul(2)

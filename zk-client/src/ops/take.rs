@@ -48,7 +48,7 @@ type TakenChildren = Vec<(String, Node)>;
 
 impl Take {
     /// Sets the most children to take. The server takes fewer if they are long. Default: 1.
-    pub fn count_max(mut self, count: u32) -> Self {
+    pub fn max_count(mut self, count: u32) -> Self {
         self.take.count_max = count;
         self
     }
@@ -237,7 +237,7 @@ impl Handle {
             path: path.into(),
             prefix: prefix.into(),
             count_max: 1,
-            bytes_max: u32::try_from(self.shared_state().reply_bytes_max / 2).unwrap_or(u32::MAX),
+            bytes_max: u32::try_from(self.shared_state().max_reply_bytes / 2).unwrap_or(u32::MAX),
             claims: None,
             claim_acl: None,
             receipt: String::new(),

@@ -67,7 +67,7 @@ impl Watch {
             Err(error) => return Pending::failed(error),
         };
         let id = handle.next_watcher_id();
-        let queue = Arc::new(EventQueue::new(handle.shared_state().watch_events_max));
+        let queue = Arc::new(EventQueue::new(handle.shared_state().max_watch_events));
         let registration = WatchRegistration::new(handle.clone(), id);
         let stream = WatchStream::new(Arc::clone(&queue), registration, self.filter);
         let mode = self.mode.to_raw();

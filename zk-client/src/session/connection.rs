@@ -254,11 +254,14 @@ impl<T> Session<T> {
         let request = merged.as_ref().unwrap_or(&entry.request);
         write_request(&mut self.output, xid, request);
         let bytes = self.output.len() - frame_start - LENGTH_PREFIX_BYTES;
-        let max = self.config.request_bytes_max;
+        let max = self.config.max_request_bytes;
         // The server would close the connection, and all other requests would lose their replies.
         if bytes > max && entry.has_caller() {
             self.output.truncate(frame_start);
-            let kind = ErrorKind::RequestTooLong { bytes, max };
+            let kind = ErrorKind::RequestTooLong {
+                bytes,
+                max_bytes: max,
+            };
             return self.fail_request(&mut entry, kind, Outcome::NotApplied);
         }
         connection.last_sent = now;

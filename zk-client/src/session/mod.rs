@@ -96,14 +96,14 @@ pub(crate) struct SessionConfig {
     /// Whether to request the extensions.
     pub(crate) extensions: bool,
     /// The maximal length of a request, without its length field.
-    pub(crate) request_bytes_max: usize,
+    pub(crate) max_request_bytes: usize,
     /// The number of addresses. [`Session::set_server_count`] corrects it when the names are
     /// resolved. The client waits between two attempts only after each address has failed once.
     pub(crate) server_count: usize,
     /// The first wait between two attempts to connect.
-    pub(crate) backoff_min: Duration,
+    pub(crate) backoff: Duration,
     /// The longest wait between two attempts to connect.
-    pub(crate) backoff_max: Duration,
+    pub(crate) max_backoff: Duration,
     /// The seed of the random part of each wait.
     pub(crate) seed: u64,
     /// The identities to prove on every connection.

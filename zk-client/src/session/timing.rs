@@ -320,8 +320,8 @@ impl<T> Session<T> {
     /// connection because of one request or the watches. The client would otherwise reconnect to it
     /// without any wait.
     pub(super) fn next_reconnect_wait(&mut self, now: Duration) -> Duration {
-        let min = self.config.backoff_min;
-        let mut max = self.config.backoff_max;
+        let min = self.config.backoff;
+        let mut max = self.config.max_backoff;
         if let ConnectionPhase::Established(connection) = &self.phase
             && connection.stable_duration() >= self.backoff.last_wait().max(min)
         {

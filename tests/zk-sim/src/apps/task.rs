@@ -76,8 +76,8 @@ pub(super) async fn run_app(mut settings: AppSettings) {
         .session_timeout(settings.session_timeout)
         .extensions(settings.has_extensions)
         .connect_timeout(Duration::MAX)
-        .backoff_min(Duration::from_millis(20))
-        .backoff_max(settings.session_timeout / 4);
+        .backoff(Duration::from_millis(20))
+        .max_backoff(settings.session_timeout / 4);
     if let Some(timeout) = settings.disconnect_timeout {
         builder = builder.disconnect_timeout(timeout);
     }

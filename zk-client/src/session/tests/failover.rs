@@ -31,8 +31,8 @@ impl LeaseHolder {
         let harness = SessionHarness::new(SessionConfig {
             timeout,
             server_count,
-            backoff_min: ms(50),
-            backoff_max: ms(5000),
+            backoff: ms(50),
+            max_backoff: ms(5000),
             ..config()
         });
         let mut holder = Self {

@@ -175,10 +175,10 @@ fn a_check_uses_the_server_that_has_just_refused_the_client() {
 /// The waits between attempts have become long by then, and there are several servers to try.
 #[test]
 fn a_check_starts_soon_after_a_long_outage() {
-    let backoff_max = Duration::from_secs(5);
+    let max_backoff = Duration::from_secs(5);
     let mut harness = SessionHarness::new(SessionConfig {
         server_count: 3,
-        backoff_max,
+        max_backoff,
         ..config()
     });
     harness.open_connection(7);
@@ -193,7 +193,7 @@ fn a_check_starts_soon_after_a_long_outage() {
         harness.take_actions();
     }
     let refused = refuse_until_history_check(&mut harness);
-    assert!(refused <= 3 * backoff_max, "{refused:?}");
+    assert!(refused <= 3 * max_backoff, "{refused:?}");
 }
 
 #[test]

@@ -35,10 +35,10 @@ fn config() -> SessionConfig {
         disconnect_timeout: None,
         read_only: false,
         extensions: true,
-        request_bytes_max: 1_000,
+        max_request_bytes: 1_000,
         server_count: 1,
-        backoff_min: ms(100),
-        backoff_max: ms(1000),
+        backoff: ms(100),
+        max_backoff: ms(1000),
         seed: 1,
         auths: Vec::new(),
         resume: None,
@@ -387,7 +387,10 @@ fn a_request_above_the_length_limit_is_not_sent() {
     let done = harness.take_results();
     let bytes = 8 + 4 + path.len() + 1;
     let max = 1_000;
-    let too_long = ErrorKind::RequestTooLong { bytes, max };
+    let too_long = ErrorKind::RequestTooLong {
+        bytes,
+        max_bytes: max,
+    };
     assert_failed(&done[0].1, &too_long, Outcome::NotApplied);
     assert_eq!(done.len(), 1);
 }
@@ -1070,7 +1073,7 @@ fn an_identity_added_twice_is_proved_once_on_later_connections() {
 #[test]
 fn attempts_are_frequent_while_the_session_can_be_resumed() {
     let mut harness =
-        SessionHarness::with_config(|config| config.backoff_max = SESSION_TIMEOUT * 10);
+        SessionHarness::with_config(|config| config.max_backoff = SESSION_TIMEOUT * 10);
     harness.open_connection(7);
     let connected = harness.now;
     harness.lose_connection();
