@@ -14,13 +14,13 @@ pub enum Error {
     #[error(transparent)]
     Client(zk_client::Error),
     /// The cache needs more memory than [`CacheOptions`](crate::cache::CacheOptions) allows.
-    #[error("the cache of {path} needs more than {bytes_max} bytes; see CacheOptions::bytes_max")]
+    #[error("the cache of {path} needs more than {max_bytes} bytes; see CacheOptions::max_bytes")]
     #[non_exhaustive]
     CacheTooLarge {
         /// The path of the cached znodes.
         path: String,
         /// The limit in bytes.
-        bytes_max: usize,
+        max_bytes: usize,
     },
     /// Another client has replaced the znode with its own znode.
     #[error("another client has replaced {path}")]

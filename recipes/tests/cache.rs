@@ -160,7 +160,7 @@ async fn a_cache_continues_in_the_next_session_unless_it_is_bound_to_one() {
 
 #[zk_testkit::test(check_leaks)]
 async fn a_cache_that_needs_too_much_memory_fails_until_the_data_shrinks(zk: Client) {
-    let options = CacheOptions::default().bytes_max(10_000);
+    let options = CacheOptions::default().max_bytes(10_000);
     zk.create("/a", vec![0; 5_000]).await.unwrap();
     let mut cache = NodeCache::with_options(&zk, "/a", options);
     or_timeout(cache.changed()).await.unwrap();
@@ -168,10 +168,10 @@ async fn a_cache_that_needs_too_much_memory_fails_until_the_data_shrinks(zk: Cli
     zk.set("/a", vec![0; 10_000]).await.unwrap();
     wait_for_condition(|| cache.is_stale()).await;
     let error = or_timeout(cache.ready()).await.unwrap_err();
-    let Error::CacheTooLarge { bytes_max, .. } = error else {
+    let Error::CacheTooLarge { max_bytes, .. } = error else {
         panic!("{error}");
     };
-    assert_eq!(bytes_max, 10_000);
+    assert_eq!(max_bytes, 10_000);
     zk.set("/a", "small").await.unwrap();
     or_timeout(cache.changed()).await.unwrap();
     assert_eq!(cache.ready().await.unwrap().unwrap().data(), "small");

@@ -137,7 +137,7 @@ async fn a_staged_value_reaches_a_growing_share_of_the_clients() {
     let store = ConfigStore::new(&zk, "/c");
     store.publish(&service_limits(1)).await.unwrap();
     let start = |client: usize| {
-        let options = ConfigOptions::default().client(client.to_string());
+        let options = ConfigOptions::default().id(client.to_string());
         Config::<ServiceLimits>::with_options(&zk, "/c", options)
     };
     let mut configs = (0..40).map(start).collect::<Vec<_>>();
@@ -195,8 +195,11 @@ async fn a_program_starts_with_the_last_valid_value_without_a_server() {
         .servers(server.connect_string())
         .connect_timeout(Duration::from_millis(100));
     let offline = connect.connect_in_background().unwrap();
-    let mut config =
-        Config::<ServiceLimits>::with_options(&offline, "/c", options.server_wait(Duration::ZERO));
+    let mut config = Config::<ServiceLimits>::with_options(
+        &offline,
+        "/c",
+        options.file_fallback_timeout(Duration::ZERO),
+    );
     assert_eq!(
         *or_timeout(config.ready()).await.unwrap(),
         service_limits(1)

@@ -243,9 +243,9 @@ async fn another_instance_repeats_the_run_of_a_dead_one_and_only_one_completes_i
 async fn an_error_a_panic_and_work_max_each_fail_an_attempt() {
     let server = start_server_on_real_clock().await;
     let [a, b] = ProxiedClient::connect_many(&server).await;
-    let work_max = Duration::from_secs(600);
-    let options = CronOptions::default().retry_pause(Duration::from_millis(10));
-    let mut fleet = Fleet::new(options.work_max(work_max));
+    let timeout = Duration::from_secs(600);
+    let options = CronOptions::default().backoff(Duration::from_millis(10));
+    let mut fleet = Fleet::new(options.timeout(timeout));
     let (first, _instances) = fleet.start_due_job(&a.zk, &b.zk).await;
     first.end(Err("the database is away".into()));
 
@@ -254,7 +254,7 @@ async fn an_error_a_panic_and_work_max_each_fail_an_attempt() {
     drop(second);
 
     let third = fleet.next().await;
-    skip_time(work_max);
+    skip_time(timeout);
     let run = wait_for_result(&b.zk, RunResult::Failed)
         .await
         .last_run
@@ -267,7 +267,7 @@ async fn an_error_a_panic_and_work_max_each_fail_an_attempt() {
 #[tokio::test]
 async fn a_shutdown_hands_the_run_over_without_using_up_an_attempt() {
     let (_server, [a, b]) = start_with_proxied_clients().await;
-    let options = CronOptions::default().attempts_max(1);
+    let options = CronOptions::default().max_attempts(1);
     let mut fleet = Fleet::new(options.shutdown_grace(Duration::ZERO));
     let (first, [instance, _second]) = fleet.start_due_job(&a.zk, &b.zk).await;
     instance.stop().await;
@@ -279,7 +279,7 @@ async fn a_shutdown_hands_the_run_over_without_using_up_an_attempt() {
 #[tokio::test]
 async fn an_error_after_the_request_to_stop_uses_no_attempt() {
     let (_server, [a, b]) = start_with_proxied_clients().await;
-    let options = CronOptions::default().attempts_max(1);
+    let options = CronOptions::default().max_attempts(1);
     let mut fleet = Fleet::new(options.shutdown_grace(DAY));
     let (first, [instance, _second]) = fleet.start_due_job(&a.zk, &b.zk).await;
     instance.shutdown.cancel();
@@ -294,9 +294,9 @@ async fn an_error_after_the_request_to_stop_uses_no_attempt() {
 async fn another_instance_continues_after_the_timeout_of_a_handler_that_blocks_its_runtime() {
     let (server, zk) = start_with_client().await;
     make_due(&zk).await;
-    let options = CronOptions::default().retry_pause(Duration::ZERO);
+    let options = CronOptions::default().backoff(Duration::ZERO);
     let mut fleet = Fleet::new(options.clone());
-    let options = options.work_max(Duration::from_millis(500));
+    let options = options.timeout(Duration::from_millis(500));
     let schedule = Schedule::every(LONG_PERIOD).unwrap();
     let job = CronJob::with_options(&connect_to(&server).await, PATH, "a", schedule, options);
 

@@ -71,8 +71,8 @@ async fn failed_instances_are_left_out_unless_too_many_fail(zk: Client) {
         registry.publish(instance(id)).await.unwrap();
     }
     let options = ProviderOptions::default()
-        .failures_max(1)
-        .failed_share_max(0.5);
+        .max_failures(1)
+        .max_failed_share(0.5);
     let mut provider = registry.provider_with_options("web", RoundRobin::default(), options);
     wait_for_instances(&mut provider, &["1", "2", "3", "4"]).await;
     let used = || {
@@ -232,7 +232,7 @@ async fn a_host_comes_first_in_proportion_to_its_weight(zk: Client) {
         let payload = json!({ "weight": weight, "priority": priority });
         publish_host(&registry, id, &format!("10.0.0.{id}"), payload).await;
     }
-    let names = Ddns::with_options(&zk, "/ddns", DdnsOptions::default().records_max(1));
+    let names = Ddns::with_options(&zk, "/ddns", DdnsOptions::default().max_records(1));
     or_timeout(names.ready()).await.unwrap();
     let mut counts = [0; 5];
     for _ in 0..1_000 {
@@ -465,8 +465,8 @@ async fn a_failed_instance_returns_after_its_cooldown() {
     let registry = Registry::new(&client.zk, "/s");
     registry.publish(instance("1")).await.unwrap();
     let options = ProviderOptions::default()
-        .failures_max(1)
-        .failed_share_max(1.0);
+        .max_failures(1)
+        .max_failed_share(1.0);
     let limited = Duration::from_secs(600);
     for cooldown in [limited, Duration::MAX] {
         let provider = registry.provider_with_options(
@@ -510,16 +510,16 @@ async fn a_provider_is_stale_during_a_wrong_acl_and_then_recovers() {
 async fn errors_name_the_invalid_argument_of_a_service() {
     let (server, zk) = start_with_client().await;
     let registry = Registry::new(&zk, "/s");
-    let options = ProviderOptions::default().failed_share_max(f64::NAN);
+    let options = ProviderOptions::default().max_failed_share(f64::NAN);
     let provider = registry.provider_with_options("web", RoundRobin::default(), options);
-    let names = Ddns::with_options(&zk, "/s", DdnsOptions::default().unhealthy_share_max(50.0));
+    let names = Ddns::with_options(&zk, "/s", DdnsOptions::default().max_unhealthy_share(50.0));
     for (expected, result) in [
         ("id", registry.register(instance("a/b")).map(drop)),
         ("id", registry.publish(instance("")).await),
         ("service", registry.remove("", "web").await),
         ("service", registry.provider("..").ready().await),
-        ("failed_share_max", provider.ready().await),
-        ("unhealthy_share_max", names.ready().await),
+        ("max_failed_share", provider.ready().await),
+        ("max_unhealthy_share", names.ready().await),
     ] {
         assert!(matches!(result, Err(Error::InvalidArgument { name, .. }) if name == expected));
     }

@@ -23,7 +23,7 @@ async fn next_delivery<T>(deliveries: &mut Deliveries<T>) -> Delivery<T> {
 #[tokio::test]
 async fn only_the_consumer_that_has_failed_skips_the_item() {
     let (server, zk) = start_with_client().await;
-    let options = QueueOptions::default().redelivery_pause(LONG_PAUSE);
+    let options = QueueOptions::default().backoff(LONG_PAUSE);
     let own = Queue::with_options(&zk, "/q", options.clone());
     own.put("item").await.unwrap();
     let mut deliveries = own.deliveries();
@@ -41,11 +41,7 @@ async fn only_the_consumer_that_has_failed_skips_the_item() {
 #[tokio::test]
 async fn many_failing_items_do_not_block_a_consumer() {
     let (_server, zk) = start_with_client().await;
-    let queue = Queue::with_options(
-        &zk,
-        "/q",
-        QueueOptions::default().redelivery_pause(LONG_PAUSE),
-    );
+    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().backoff(LONG_PAUSE));
     queue.put_all(["bad"; 150]).await.unwrap();
     queue.put("good").await.unwrap();
     let mut deliveries = queue.deliveries();

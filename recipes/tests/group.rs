@@ -287,7 +287,7 @@ async fn leaving_returns_when_the_session_ends_without_a_server() {
     let ttl_node = TtlNode::create(zk, "/t", "", SHORT_SESSION_TIMEOUT)
         .await
         .unwrap();
-    assert!(!ttl_node.is_stale());
+    assert!(ttl_node.is_present());
     let _silence = (client.isolate(), client.proxy.stall_new_connections());
     let early = tokio::spawn(early.leave());
     // A reply that was already on its way can renew the session.
@@ -295,7 +295,7 @@ async fn leaving_returns_when_the_session_ends_without_a_server() {
         tokio::task::yield_now().await;
         skip_time(SHORT_SESSION_TIMEOUT);
     }
-    assert!(!member.is_present() && ttl_node.is_stale());
+    assert!(!member.is_present() && !ttl_node.is_present());
     or_timeout(early).await.unwrap().unwrap();
     or_timeout(late.leave()).await.unwrap();
     or_timeout(member.leave()).await.unwrap();

@@ -140,7 +140,7 @@ impl Recipe {
                 jobs.run(shutdown, handler).await
             }
             Self::Cron => {
-                let options = CronOptions::default().attempts_max(100).retry_pause(short);
+                let options = CronOptions::default().max_attempts(100).backoff(short);
                 let options = options.shutdown_grace(grace);
                 let schedule = Schedule::every(Duration::from_millis(50))?;
                 let job = CronJob::with_options(&zk, PATH, id, schedule, options);

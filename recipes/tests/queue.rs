@@ -33,7 +33,7 @@ async fn next_delivery(deliveries: &mut Deliveries) -> Delivery {
 }
 
 fn in_strict_order() -> QueueOptions {
-    QueueOptions::default().redelivery_pause(Duration::ZERO)
+    QueueOptions::default().backoff(Duration::ZERO)
 }
 
 async fn sorted_children(zk: &Client, path: &str) -> Vec<String> {
@@ -102,19 +102,19 @@ async fn another_consumer_gets_the_item_after_the_session_expires() {
 async fn a_consumer_that_takes_too_long_loses_the_item() {
     let server = start_server_on_real_clock().await;
     let client = ProxiedClient::connect(&server).await;
-    let work_max = Duration::from_secs(600);
-    let options = QueueOptions::default().work_max(work_max);
+    let timeout = Duration::from_secs(600);
+    let options = QueueOptions::default().timeout(timeout);
     let queue = Queue::with_options(&client.zk, "/q", options);
     queue.put("1").await.unwrap();
     let (mut a, mut b) = (queue.deliveries(), queue.deliveries());
     let slow = next_delivery(&mut a).await;
-    slow.extend(2 * work_max);
-    skip_time(work_max);
+    slow.extend(2 * timeout);
+    skip_time(timeout);
     client.wait_for_replies().await;
     assert!(slow.is_held());
-    skip_time(work_max);
+    skip_time(timeout);
     assert!(!slow.is_held());
-    slow.extend(work_max);
+    slow.extend(timeout);
     assert_eq!(or_timeout(slow.lost()).await.reason, LossReason::TimeOver);
     let other = next_delivery(&mut b).await;
     assert_term_lost(&or_timeout(slow.ack()).await);
@@ -129,7 +129,7 @@ async fn a_consumer_that_stops_polling_does_not_keep_an_item() {
         let path = format!("/q{steps}");
         let queue = Queue::new(&zk, &*path);
         queue.put("1").await.unwrap();
-        let options = QueueOptions::default().work_max(Duration::from_millis(200));
+        let options = QueueOptions::default().timeout(Duration::from_millis(200));
         let mut idle = Queue::with_options(&client.zk, path, options).deliveries();
         let cancelled = std::pin::pin!(idle.next());
         let Some(()) = client.delay_nth_request(steps, cancelled, async {}).await else {
@@ -143,7 +143,7 @@ async fn a_consumer_that_stops_polling_does_not_keep_an_item() {
 
 #[zk_testkit::test(check_leaks)]
 async fn producers_wait_while_the_queue_is_full(zk: Client) {
-    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().items_max(2));
+    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().max_items(2));
     queue.put("1").await.unwrap();
     queue.put("2").await.unwrap();
     let waiting = queue.clone();
@@ -369,7 +369,7 @@ async fn a_batch_with_a_lost_claim_is_not_acknowledged() {
 async fn a_batch_waits_until_it_fits_and_skips_undecodable_items() {
     use_test_runtime();
     let (_server, zk) = start_with_client().await;
-    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().items_max(4));
+    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().max_items(4));
     queue.put_all(["1", "not a number", "2"]).await.unwrap();
     let attempt = run_until_blocked(&zk, queue.put_all(["3", "4"])).await;
     assert!(attempt.is_none());
@@ -417,7 +417,7 @@ fn without_line_timeout() -> QueueOptions {
 async fn free_room_wakes_one_of_the_waiting_producers() {
     use_test_runtime();
     let (server, zk) = start_with_client().await;
-    let options = without_line_timeout().items_max(1);
+    let options = without_line_timeout().max_items(1);
     let queue = Queue::with_options(&zk, "/q", options.clone());
     queue.put("first").await.unwrap();
     let clients = futures::future::join_all((0..5).map(|_| ProxiedClient::connect(&server))).await;
@@ -451,7 +451,7 @@ fn an_acknowledgement_can_be_spawned_although_its_item_is_not_sync() {
 async fn a_producer_behind_a_large_put_that_is_not_polled_gets_free_room() {
     use_test_runtime();
     let (_server, [client]) = start_with_proxied_clients().await;
-    let queue = Queue::with_options(&client.zk, "/q", QueueOptions::default().items_max(2));
+    let queue = Queue::with_options(&client.zk, "/q", QueueOptions::default().max_items(2));
     queue.put_all(["1", "2"]).await.unwrap();
     let mut large = Box::pin(queue.put_all(["3", "4"]));
     let mut small = Box::pin(queue.put("5"));
@@ -468,7 +468,7 @@ async fn a_producer_behind_a_large_put_that_is_not_polled_gets_free_room() {
 async fn a_producer_that_may_not_join_the_line_gets_free_room() {
     use_test_runtime();
     let (_server, zk) = start_with_client().await;
-    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().items_max(1));
+    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().max_items(1));
     queue.put("1").await.unwrap();
     let line = zk.create("/.zk-markers/full|q", "");
     line.acl([Acl::new(Perms::READ, Id::anyone())])
@@ -494,13 +494,13 @@ async fn a_batch_with_long_paths_can_be_acknowledged() {
 async fn the_end_of_the_work_time_wakes_the_consumer() {
     let server = start_server_on_real_clock().await;
     let client = ProxiedClient::connect(&server).await;
-    let work_max = Duration::from_secs(600);
-    let queue = Queue::with_options(&client.zk, "/q", in_strict_order().work_max(work_max));
+    let timeout = Duration::from_secs(600);
+    let queue = Queue::with_options(&client.zk, "/q", in_strict_order().timeout(timeout));
     queue.put("1").await.unwrap();
     let slow = next_delivery(&mut queue.deliveries()).await;
     let lost = tokio::spawn(async move { slow.lost().await });
     client.wait_for_replies().await;
-    skip_time(work_max);
+    skip_time(timeout);
     assert_eq!(or_timeout(lost).await.unwrap().reason, LossReason::TimeOver);
 }
 
@@ -508,7 +508,7 @@ async fn the_end_of_the_work_time_wakes_the_consumer() {
 async fn a_failed_item_comes_back_after_a_growing_pause() {
     let (_server, zk) = start_with_client().await;
     let pause = Duration::from_millis(20);
-    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().redelivery_pause(pause));
+    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().backoff(pause));
     queue.put("bad").await.unwrap();
     let mut bad = next_delivery(&mut queue.deliveries()).await;
     for factor in [1, 2, 4] {
@@ -611,7 +611,7 @@ async fn a_tenant_needs_rights_only_on_the_path_of_the_queue() {
             .await
             .unwrap();
     }
-    let options = QueueOptions::default().items_max(3);
+    let options = QueueOptions::default().max_items(3);
     let bytes = Queue::with_options(&zk, "/tenants/q", options);
     bytes.put_all(["1", "2"]).await.unwrap();
     let numbers = number_queue(&zk, "/tenants/q");
@@ -634,9 +634,9 @@ async fn a_tenant_needs_rights_only_on_the_path_of_the_queue() {
 async fn the_root_and_the_longest_durations_are_valid() {
     let (_server, zk) = start_with_client().await;
     let options = QueueOptions::default()
-        .work_max(Duration::MAX)
-        .redelivery_pause(Duration::MAX)
-        .items_max(1);
+        .timeout(Duration::MAX)
+        .backoff(Duration::MAX)
+        .max_items(1);
     let queue = Queue::with_options(&zk, "/", options);
     or_timeout(queue.put("1")).await.unwrap();
     next_delivery(&mut queue.deliveries())
@@ -655,8 +655,8 @@ async fn an_error_names_the_invalid_argument(zk: Client) {
     for (name, path, options) in [
         ("path", "q", options()),
         ("claims", "/q", options().claims("/q")),
-        ("work_max", "/q", options().work_max(Duration::ZERO)),
-        ("items_max", "/q", options().items_max(0)),
+        ("timeout", "/q", options().timeout(Duration::ZERO)),
+        ("max_items", "/q", options().max_items(0)),
     ] {
         let queue = Queue::with_options(&zk, path, options);
         assert_eq!(name_in(queue.put("").await.unwrap_err()), name);
@@ -782,7 +782,7 @@ async fn an_item_that_is_put_back_takes_no_future_name() {
 #[tokio::test]
 async fn concurrent_puts_of_clones_keep_the_limit() {
     let (_server, zk) = start_with_client().await;
-    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().items_max(2));
+    let queue = Queue::with_options(&zk, "/q", QueueOptions::default().max_items(2));
     let mut puts = tokio::task::JoinSet::new();
     for queue in vec![queue.clone(); 10] {
         puts.spawn(async move { queue.put("job").await });

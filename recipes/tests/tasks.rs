@@ -835,7 +835,9 @@ async fn a_change_of_a_task_keeps_unknown_fields() {
 #[tokio::test]
 async fn a_dropped_proposal_returns_after_a_growing_pause() {
     let (_server, zk) = start_with_client().await;
-    let options = CommitOptions::default().timeout(Duration::MAX).inbox_max(2);
+    let options = CommitOptions::default()
+        .timeout(Duration::MAX)
+        .max_pending_proposals(2);
     let commit = TwoPhaseCommit::with_options(&zk, "/c", options);
     zk.ensure("/c/txns/corrupt/a").await.unwrap();
     zk.ensure("/c/inbox/a/corrupt").await.unwrap();

@@ -190,7 +190,7 @@ fn guards_end_while_the_log_blocks() {
     while !matches!(roles.next().wait(), Some(Ok(Role::Leader(_)))) {}
     let lease = TimeLease::new(&lasting, "/lease", "a");
     let lease = lease.try_acquire(TIMEOUT).wait().unwrap().unwrap();
-    let queue = Queue::with_options(&lasting, "/q", QueueOptions::default().work_max(TIMEOUT));
+    let queue = Queue::with_options(&lasting, "/q", QueueOptions::default().timeout(TIMEOUT));
     queue.put("job").wait().unwrap();
     let job = queue.deliveries().next().wait().unwrap().unwrap();
     let tokens = [&*guard, &*lease, &*job].map(|term| term.cancellation_token());

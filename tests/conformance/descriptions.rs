@@ -295,7 +295,7 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
     }),
     ("Config", || {
         Follower::new(publish_config, async |actor: Actor| {
-            let options = ConfigOptions::default().server_wait(actor.duration_or(SECOND));
+            let options = ConfigOptions::default().file_fallback_timeout(actor.duration_or(SECOND));
             let config = Config::<u16>::with_options(&actor.zk, actor.path, options);
             local_copy!(config, |config| config.current().map(|value| *value))
         })
@@ -396,7 +396,7 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
         Follower::new(publish_instance, async |actor: Actor| {
             let options = ProviderOptions::default()
                 .cooldown(actor.duration_or(SECOND))
-                .failures_max(1);
+                .max_failures(1);
             let provider =
                 registry(&actor).provider_with_options("web", RoundRobin::default(), options);
             local_copy!(provider, |provider| {
@@ -529,7 +529,7 @@ fn require_guard(guard: Option<impl Into<ResourceGuard>>) -> Result<ResourceGuar
 /// The server's clock is real, so a time of this schedule is always due. The runs do not end.
 pub(super) fn cron_job(actor: &Actor) -> CronJob {
     let schedule = Schedule::every(Duration::from_millis(1)).unwrap();
-    let options = CronOptions::default().retry_pause(actor.duration_or(SECOND));
+    let options = CronOptions::default().backoff(actor.duration_or(SECOND));
     let options = options.shutdown_grace(actor.duration_or(SECOND));
     CronJob::with_options(&actor.zk, &actor.path, "id", schedule, options)
 }
@@ -578,7 +578,7 @@ pub(super) fn queue(actor: &Actor) -> Queue {
     Queue::with_options(
         &actor.zk,
         &actor.path,
-        QueueOptions::default().work_max(long_time(actor)),
+        QueueOptions::default().timeout(long_time(actor)),
     )
 }
 
@@ -588,7 +588,7 @@ async fn put(actor: Actor, item: u16) -> Result<()> {
 
 fn bounded_queue(actor: &Actor) -> Queue {
     let options = QueueOptions::default()
-        .items_max(1)
+        .max_items(1)
         .line_wait_max(long_time(actor));
     Queue::with_options(&actor.zk, &actor.path, options)
 }
@@ -596,7 +596,7 @@ fn bounded_queue(actor: &Actor) -> Queue {
 pub(super) fn priority_queue(actor: &Actor) -> PriorityQueue {
     let options = QueueOptions::default()
         .format(QueueFormat::KazooLocking)
-        .redelivery_pause(actor.duration_or(SECOND));
+        .backoff(actor.duration_or(SECOND));
     PriorityQueue::with_options(&actor.zk, &actor.path, options)
 }
 
@@ -798,6 +798,6 @@ impl Membership for (TtlNode, Actor) {
     }
 
     fn is_stale(&self) -> Option<bool> {
-        Some(self.0.is_stale())
+        Some(!self.0.is_present())
     }
 }

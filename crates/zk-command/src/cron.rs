@@ -40,11 +40,10 @@ pub(crate) struct CronArgs {
     zone: Option<String>,
     /// After how many attempts a run counts as failed. The default is 3
     #[arg(long, value_name = "N")]
-    attempts_max: Option<u32>,
-    /// The pause after the first failed attempt. It doubles with each further one. The default is
-    /// 10s
+    max_attempts: Option<u32>,
+    /// The delay before the first retry. It doubles with each further failure. The default is 10s
     #[arg(long, value_parser = parse_duration, value_name = "D")]
-    retry_pause: Option<Duration>,
+    backoff: Option<Duration>,
     /// Send SIGTERM to a command that has run for this time, such as 1h, and SIGKILL after --grace.
     /// The attempt then fails. By default, there is no limit
     #[arg(long, value_parser = parse_duration, value_name = "D")]
@@ -78,11 +77,11 @@ impl CronArgs {
     fn recipe_options(&self) -> CronOptions {
         // The shutdown begins only after the command has ended.
         let mut options = CronOptions::default().shutdown_grace(Duration::ZERO);
-        if let Some(attempts) = self.attempts_max {
-            options = options.attempts_max(attempts);
+        if let Some(attempts) = self.max_attempts {
+            options = options.max_attempts(attempts);
         }
-        if let Some(pause) = self.retry_pause {
-            options = options.retry_pause(pause);
+        if let Some(backoff) = self.backoff {
+            options = options.backoff(backoff);
         }
         if let Some(deadline) = self.starting_deadline {
             options = options.starting_deadline(deadline);

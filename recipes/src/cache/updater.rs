@@ -68,7 +68,7 @@ const NODE_OVERHEAD_BYTES: usize = 200;
 pub(super) struct CacheSpec {
     pub(super) root: String,
     pub(super) scope: CacheScope,
-    pub(super) bytes_max: usize,
+    pub(super) max_bytes: usize,
     pub(super) index: Option<SharedIndex>,
 }
 
@@ -98,7 +98,7 @@ pub(super) async fn update_cache(
         }
         if is_too_large {
             // Each attempt reads up to the limit. This keeps the load below 1 MB per second.
-            let pause = Duration::from_micros(spec.bytes_max as u64);
+            let pause = Duration::from_micros(spec.max_bytes as u64);
             let _has_elapsed = timeout(pause, zk.session().ended()).await;
         }
     }
@@ -288,7 +288,7 @@ impl<'a> CacheUpdater<'a> {
             zk: self.zk,
             copy,
             follows_tree: spec.scope == CacheScope::Tree,
-            bytes_left: AtomicUsize::new(spec.bytes_max),
+            bytes_left: AtomicUsize::new(spec.max_bytes),
             too_large_error: spec.too_large_error(),
         };
         let outdated_paths = std::mem::take(&mut self.outdated_paths);
@@ -507,7 +507,7 @@ impl<'a> CacheUpdater<'a> {
         if let Some(replaced) = replaced {
             self.used_bytes -= estimate_node_bytes(&replaced);
         }
-        if self.used_bytes > self.spec.bytes_max {
+        if self.used_bytes > self.spec.max_bytes {
             return Err(self.spec.too_large_error());
         }
         Ok(())
@@ -576,7 +576,7 @@ impl CacheSpec {
     fn too_large_error(&self) -> Error {
         Error::CacheTooLarge {
             path: self.root.clone(),
-            bytes_max: self.bytes_max,
+            max_bytes: self.max_bytes,
         }
     }
 }

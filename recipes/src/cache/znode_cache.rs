@@ -40,7 +40,7 @@ options! {
         /// Sets the limit for the memory of the cache, in bytes. A cache that needs more fails with
         /// [`Error::CacheTooLarge`](crate::Error::CacheTooLarge), and tries again after a second
         /// for each megabyte. Default: 256 MiB.
-        bytes_max(usize): usize = 256 << 20;
+        max_bytes(usize): usize = 256 << 20;
     }
 }
 
@@ -158,7 +158,7 @@ impl ZnodeCache {
         let spec = CacheSpec {
             root,
             scope,
-            bytes_max: options.bytes_max,
+            max_bytes: options.max_bytes,
             index: None,
         };
         Self::spawn(zk, |states| update_cache(zk.clone(), spec, states))
@@ -174,7 +174,7 @@ impl ZnodeCache {
         let spec = CacheSpec {
             root,
             scope,
-            bytes_max: CacheOptions::default().bytes_max,
+            max_bytes: CacheOptions::default().max_bytes,
             index: Some(index),
         };
         Self::spawn(zk, |states| update_cache(zk.clone(), spec, states))

@@ -59,10 +59,10 @@ options! {
         max_fallback_revisions(usize): usize = 3;
         /// Sets how long a new [`Config`] without a connection waits before it uses the file.
         /// Default: 3 seconds.
-        server_wait(Duration): Duration = Duration::from_secs(3), as "humantime_serde";
-        /// Sets the name of this client. The name determines whether the client takes part in a
-        /// staged rollout. Default: a random name for each [`Config`].
-        client(impl Into<String>): String = rand::random::<u64>().to_string();
+        file_fallback_timeout(Duration): Duration = Duration::from_secs(3), as "humantime_serde";
+        /// Sets the id of this instance. The id determines whether the instance takes part in a
+        /// staged rollout. Default: a random id for each [`Config`].
+        id(impl Into<String>): String = rand::random::<u64>().to_string();
     }
 }
 
@@ -298,7 +298,11 @@ impl<T> ConfigUpdater<T> {
         let mut cache = ZnodeCache::start(zk, self.path.clone(), scope, CacheOptions::default());
         if !zk.is_connected() {
             // The file may be outdated, so a server comes first. The loop reports any failure.
-            let _synced = timeout(self.options.server_wait, cache.wait_until_synced()).await;
+            let _synced = timeout(
+                self.options.file_fallback_timeout,
+                cache.wait_until_synced(),
+            )
+            .await;
         }
 
         let mut client_states = zk.states();
@@ -516,7 +520,7 @@ impl<T> ConfigUpdater<T> {
     /// Whether this client is among the `share` of clients that use the staged value. Each rollout
     /// selects other clients. When the share grows, the selected clients stay selected.
     fn is_in_rollout(&self, rollout: i64, share: f64) -> bool {
-        let hash = stable_hash(self.options.client.bytes().chain(rollout.to_be_bytes()));
+        let hash = stable_hash(self.options.id.bytes().chain(rollout.to_be_bytes()));
         let fraction = f64::from((hash >> 32) as u32) / f64::from(u32::MAX);
         fraction < share || share >= 1.0
     }

@@ -38,12 +38,12 @@ options! {
     CronOptions {
         /// Sets after how many attempts a run counts as failed. An attempt whose instance dies
         /// counts too. Default: 3.
-        attempts_max(u32): u32 = 3;
-        /// Sets the pause after the first failed attempt. It doubles with each further one, up to
-        /// an hour. Default: `10s`.
-        retry_pause(Duration): Duration = Duration::from_secs(10), as "humantime_serde";
+        max_attempts(u32): u32 = 3;
+        /// Sets the delay before the first retry. It doubles with each further failure, up to an
+        /// hour. Default: `10s`.
+        backoff(Duration): Duration = Duration::from_secs(10), as "humantime_serde";
         /// Sets the time after which an attempt is stopped and counts as failed. Default: no limit.
-        work_max(Duration): Option<Duration> = None, as "humantime_serde";
+        timeout(Duration): Option<Duration> = None, as "humantime_serde";
         /// Sets how late the first attempt of a run may begin. An older scheduled time is skipped.
         /// Default: no limit.
         starting_deadline(Duration): Option<Duration> = None, as "humantime_serde";
@@ -54,11 +54,11 @@ options! {
 
 impl CronOptions {
     fn check(&self) -> Result<()> {
-        if self.attempts_max == 0 {
-            return Err(invalid_argument("attempts_max", 0, "more than zero"));
+        if self.max_attempts == 0 {
+            return Err(invalid_argument("max_attempts", 0, "more than zero"));
         }
-        if let Some(work_max) = self.work_max {
-            check_duration("work_max", work_max)?;
+        if let Some(timeout) = self.timeout {
+            check_duration("timeout", timeout)?;
         }
         if let Some(deadline) = self.starting_deadline {
             check_duration("starting_deadline", deadline)?;
@@ -148,7 +148,7 @@ impl CronJob {
     /// returns at most 3 s after the grace and the end of the handler, even without a connection.
     ///
     /// A future that blocks its thread cannot be dropped. Its attempt still fails after
-    /// [`work_max`](CronOptions::work_max), and another instance continues. The blocked attempt is
+    /// [`timeout`](CronOptions::timeout), and another instance continues. The blocked attempt is
     /// fenced, so it can no longer [commit](crate::Term::commit), but its other work may overlap
     /// with later attempts. `handler` itself must return its future without blocking.
     ///

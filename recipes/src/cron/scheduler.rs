@@ -214,8 +214,8 @@ impl ElectedInstance {
         );
         let part = Arc::new(part.with_fence(fence.into()).with_span(Span::current()));
         let term = Term::begin(Arc::clone(&part));
-        if let Some(work_max) = self.job.options.work_max {
-            term.set_time_limit(now() + work_max);
+        if let Some(timeout) = self.job.options.timeout {
+            term.set_time_limit(now() + timeout);
         }
         let end_of_term = EndTermOnDrop {
             node_term: part,
@@ -325,7 +325,7 @@ async fn warn_at_next_time(node: &JobNode) -> Infallible {
         warn!(
             next_time = %format_rfc3339(next_time),
             "the run has outlasted the job's next time, and no other run begins until it ends; \
-             if it hangs, restart this instance, and set work_max or --run-timeout",
+             if it hangs, restart this instance, and set CronOptions::timeout or --run-timeout",
         );
     }
     pending().await

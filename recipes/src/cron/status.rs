@@ -258,11 +258,11 @@ impl LastRun {
         let failures = self.attempt.saturating_sub(self.interruptions);
         match advice {
             RetryAdvice::Snooze(delay) => Some(delay),
-            _ if failures >= options.attempts_max => None,
+            _ if failures >= options.max_attempts => None,
             RetryAdvice::Never => None,
             RetryAdvice::After(delay) => Some(delay),
             RetryAdvice::AfterUsualPause => Some(doubled_pause(
-                options.retry_pause,
+                options.backoff,
                 failures.saturating_sub(1),
                 RETRY_PAUSE_MAX,
             )),

@@ -40,11 +40,11 @@ options! {
         /// Sets the maximum number of records in an answer. With 1, each answer contains one host,
         /// chosen by weight. So the weights also apply to clients that do not keep the order of the
         /// records. Default: all records.
-        records_max(usize): Option<usize> = None;
+        max_records(usize): Option<usize> = None;
         /// Sets the largest share of a name's hosts that are left out because they are unhealthy.
         /// If more hosts fail, the health check is probably wrong. Leaving all of them out would
         /// also overload the others. Default: 0.5.
-        unhealthy_share_max(f64): f64 = 0.5;
+        max_unhealthy_share(f64): f64 = 0.5;
     }
 }
 
@@ -136,9 +136,9 @@ impl Ddns {
     #[must_use]
     pub fn with_options(zk: &impl AsHandle, base: impl Into<String>, options: DdnsOptions) -> Self {
         let base = base.into();
-        let check = match options.records_max {
-            Some(0) => Err(invalid_argument("records_max", 0, "at least 1")),
-            _ => check_share("unhealthy_share_max", options.unhealthy_share_max),
+        let check = match options.max_records {
+            Some(0) => Err(invalid_argument("max_records", 0, "at least 1")),
+            _ => check_share("max_unhealthy_share", options.max_unhealthy_share),
         };
         let names = Arc::new(Mutex::new(DnsNames {
             base: base.clone(),
@@ -199,7 +199,7 @@ impl Ddns {
         let names = lock_index(&self.names);
         let (service, mut hosts) = names.find_hosts(&name)?;
 
-        exclude_unhealthy_hosts(&mut hosts, self.options.unhealthy_share_max);
+        exclude_unhealthy_hosts(&mut hosts, self.options.max_unhealthy_share);
         hosts.retain(|host| host.to_record(record_type, service).is_some());
         if record_type != RecordType::Srv {
             // Only SRV records contain a priority. So other answers contain only the hosts with the
@@ -220,7 +220,7 @@ impl Ddns {
             if is_new {
                 records.push(record);
             }
-            if Some(records.len()) == self.options.records_max {
+            if Some(records.len()) == self.options.max_records {
                 break;
             }
         }

@@ -36,14 +36,14 @@ options! {
     ProviderOptions {
         /// Sets the number of consecutive failures after which an instance is not used for a while.
         /// A [`Chosen`] that is dropped without a failure resets the count. Default: 2.
-        failures_max(u32): u32 = 2;
+        max_failures(u32): u32 = 2;
         /// Sets how long a failed instance is not used. The time starts with its last failure.
         /// Default: `30s`.
         cooldown(Duration): Duration = Duration::from_secs(30), as "humantime_serde";
         /// Sets the largest share of the instances that are left out because of failures. If more
         /// instances fail, the cause is probably on this side. Leaving all of them out would also
         /// overload the others. Default: 0.5.
-        failed_share_max(f64): f64 = 0.5;
+        max_failed_share(f64): f64 = 0.5;
     }
 }
 
@@ -51,7 +51,7 @@ options! {
 ///
 /// The provider leaves out instances that are not [in service](ServiceInstance::is_in_service), and
 /// instances that have [failed](Chosen::failed) too often. It never leaves out more than a
-/// [share](ProviderOptions::failed_share_max) of the instances because of failures. Without a
+/// [share](ProviderOptions::max_failed_share) of the instances because of failures. Without a
 /// connection to ZooKeeper, it uses the instances that it already knows. Clones share the
 /// instances, their failures and the strategy.
 ///
@@ -84,7 +84,7 @@ impl<P: DeserializeOwned> Provider<P> {
     where
         P: Send + Sync + 'static,
     {
-        let path = check_share("failed_share_max", options.failed_share_max).and(path);
+        let path = check_share("max_failed_share", options.max_failed_share).and(path);
         let table = Arc::new(Mutex::new(InstanceTable {
             options,
             instances: BTreeMap::new(),
@@ -314,7 +314,7 @@ impl<P> InstanceTable<P> {
             *failures = ConsecutiveFailures::default();
         }
         failures.count = failures.count.saturating_add(1);
-        if failures.count >= self.options.failures_max {
+        if failures.count >= self.options.max_failures {
             failures.cooldown_end = Some(now() + self.options.cooldown.min(DURATION_MAX));
             self.review_at = Some(now());
         }
@@ -349,7 +349,7 @@ impl<P> InstanceTable<P> {
         self.review_at = failed.first().map(|(_, cooldown_end)| *cooldown_end);
 
         let in_service_count = self.candidates.len() + self.excluded.len();
-        let excluded_max = share_of(in_service_count, self.options.failed_share_max);
+        let excluded_max = share_of(in_service_count, self.options.max_failed_share);
         let newest = failed.into_iter().rev().take(excluded_max);
         let excluded: BTreeSet<_> = newest.map(|(name, _)| Arc::clone(name)).collect();
 

@@ -128,16 +128,17 @@ impl TtlNode {
         matches!(self.keep_alive, KeepAliveMethod::Ephemeral(_))
     }
 
-    /// Whether the servers may have deleted the znode, because no renewal has succeeded within its
-    /// time to live. The task keeps trying, and creates the znode again. This is also `true` after
-    /// the task has ended with its runtime.
+    /// Whether the znode exists, as far as this client knows. This is `false` if no renewal has
+    /// succeeded within the time to live, so that the servers may have deleted the znode. The task
+    /// keeps trying, and creates the znode again. This is also `false` after the task has ended
+    /// with its runtime.
     #[must_use]
-    pub fn is_stale(&self) -> bool {
+    pub fn is_present(&self) -> bool {
         match &self.keep_alive {
             KeepAliveMethod::TtlRenewal { task, valid_until } => {
-                task.is_finished() || *valid_until.borrow() <= now()
+                !task.is_finished() && now() < *valid_until.borrow()
             }
-            KeepAliveMethod::Ephemeral(node) => !node.is_present(),
+            KeepAliveMethod::Ephemeral(node) => node.is_present(),
         }
     }
 

@@ -53,7 +53,7 @@ impl JobStore {
             .format(QueueFormat::Simple)
             .claims(path_of(JobDirectory::Running));
         if let Some(max_jobs) = options.max_jobs {
-            ready_options = ready_options.items_max(max_jobs);
+            ready_options = ready_options.max_items(max_jobs);
         }
         let ready = QueueState::for_jobs(
             &zk,

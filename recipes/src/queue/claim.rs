@@ -52,8 +52,8 @@ impl<T> ClaimedItem<T> {
             is_collected: AtomicBool::new(false),
         });
 
-        if let Some(work_max) = options.work_max {
-            let limit = now() + work_max.min(DURATION_MAX);
+        if let Some(timeout) = options.timeout {
+            let limit = now() + timeout.min(DURATION_MAX);
             claim.term.set_time_limit(limit);
         }
         let runtime = queue.zk.session_runtime();
@@ -123,7 +123,7 @@ impl Claim {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let loss = self.term.loss();
         let is_own = nodes.is_some() && loss.is_none_or(|lost| lost.reason == LossReason::TimeOver);
-        if is_own && !self.queue.options.redelivery_pause.is_zero() {
+        if is_own && !self.queue.options.backoff.is_zero() {
             self.queue.pause_item(&self.name);
         }
     }

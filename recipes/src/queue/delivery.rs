@@ -106,7 +106,7 @@ impl<T> Delivery<T> {
     }
 
     /// Allows this consumer to work on the item for another `time`, starting now. Without
-    /// [`work_max`](crate::queue::QueueOptions::work_max) there is no limit, and this has no
+    /// [`timeout`](crate::queue::QueueOptions::timeout) there is no limit, and this has no
     /// effect.
     pub fn extend(&self, time: Duration) {
         self.claim.term.extend_time_limit(time);
@@ -149,7 +149,7 @@ impl<T> Delivery<T> {
 
     /// Reports that the attempt has failed. Other consumers can get the item at once. This queue
     /// value and its clones skip the item for a
-    /// [pause](crate::queue::QueueOptions::redelivery_pause). An item that always fails stays in
+    /// [pause](crate::queue::QueueOptions::backoff). An item that always fails stays in
     /// the queue.
     ///
     /// # Errors

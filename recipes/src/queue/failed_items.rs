@@ -80,7 +80,7 @@ impl QueueState {
     pub(crate) fn pause_item(&self, name: &str) {
         let item = self.item_key(name);
         let failures = item.and_then(|item| Some(self.failed_items().pauses.get(&item)?.failures));
-        let first = self.options.redelivery_pause.max(PAUSE_MIN);
+        let first = self.options.backoff.max(PAUSE_MIN);
         self.skip_item(name, doubled_pause(first, failures.unwrap_or(0), PAUSE_MAX));
     }
 

@@ -60,15 +60,15 @@ options! {
         claims(impl Into<String>) in Some: Option<String> = None;
         /// Sets how long a consumer may work on an item, unless it [extends](Delivery::extend) this
         /// time. After that, the attempt has failed. Default: as long as its session lives.
-        work_max(Duration): Option<Duration> = None, as "humantime_serde";
+        timeout(Duration): Option<Duration> = None, as "humantime_serde";
         /// Sets how long a consumer skips an item that it has failed or cannot decode. This time
         /// doubles with each failure, up to one minute. Other items overtake the item, and other
         /// consumers can get it at once. Zero keeps the order instead, so that an item that always
         /// fails blocks its consumer. Default: `100ms`.
-        redelivery_pause(Duration): Duration = Duration::from_millis(100), as "humantime_serde";
+        backoff(Duration): Duration = Duration::from_millis(100), as "humantime_serde";
         /// Sets the number of items at which producers wait. Only producers that are not clones
         /// of each other can exceed it, if they count at the same time. Default: no limit.
-        items_max(u32): Option<u32> = None;
+        max_items(u32): Option<u32> = None;
         /// Sets how long a killed or paused producer can delay the others that wait for room. A
         /// producer leaves their line after this time, and watches the items itself. Default: `2s`.
         line_wait_max(Duration): Duration = Duration::from_secs(2), as "humantime_serde";
@@ -89,8 +89,8 @@ impl QueueOptions {
         }
 
         let limits = [
-            ("work_max", self.work_max == Some(Duration::ZERO)),
-            ("items_max", self.items_max == Some(0)),
+            ("timeout", self.timeout == Some(Duration::ZERO)),
+            ("max_items", self.max_items == Some(0)),
         ];
         match limits.into_iter().find(|(_, is_zero)| *is_zero) {
             Some((name, _)) => Err(invalid_argument(name, 0, "more than zero")),

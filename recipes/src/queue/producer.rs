@@ -3,7 +3,7 @@
 //! An item is a sequential znode. A consumer may remove it at once, so a producer that has lost the
 //! reply cannot search for it. Each put therefore uses [`Txn::commit_once`].
 //!
-//! With [`items_max`](super::QueueOptions::items_max), the producer counts the items first, and
+//! With [`max_items`](super::QueueOptions::max_items), the producer counts the items first, and
 //! waits while there are too many. The servers cannot check that number in a transaction, so only
 //! a local lock keeps two puts from using the same room.
 
@@ -52,10 +52,10 @@ impl QueueState {
         txn: Txn,
         count: usize,
     ) -> Result<()> {
-        let Some(items_max) = self.options.items_max.filter(|_| count > 0) else {
+        let Some(max_items) = self.options.max_items.filter(|_| count > 0) else {
             return self.add_items(txn).await;
         };
-        let Some(others_max) = (items_max as usize).checked_sub(count) else {
+        let Some(others_max) = (max_items as usize).checked_sub(count) else {
             let expected = "no more than the queue may hold; add them in smaller batches";
             return Err(invalid_argument("items", count, expected));
         };

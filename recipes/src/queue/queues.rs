@@ -63,7 +63,7 @@ macro_rules! queue {
         impl<T> $name<T> {
             /// Like [`new`](Self::new), with options. With a [codec](QueueOptions::codec), the
             /// items are values. A consumer leaves an item that it cannot decode to the others,
-            /// and tries it again after a [pause](QueueOptions::redelivery_pause).
+            /// and tries it again after a [pause](QueueOptions::backoff).
             #[must_use]
             pub fn with_options<C: Codec<T> + Send + Sync + 'static>(
                 zk: &impl AsHandle,
@@ -185,7 +185,7 @@ impl<T> Queue<T> {
 
     /// Adds several items in one transaction: all of them exactly once and in order, or none. Each
     /// item gets its own znode, so all consumers can take it. With
-    /// [`items_max`](QueueOptions::items_max), this waits until all items fit. More items than
+    /// [`max_items`](QueueOptions::max_items), this waits until all items fit. More items than
     /// that are an invalid argument.
     ///
     /// # Errors

@@ -69,7 +69,7 @@ options! {
         timeout(Duration): Duration = Duration::from_secs(30), as "humantime_serde";
         /// Sets how many unfinished proposals a site may have. The proposer aborts further changes
         /// at once, so the inbox of a stopped site does not grow without end. Default: 10,000.
-        inbox_max(u32): u32 = 10_000;
+        max_pending_proposals(u32): u32 = 10_000;
     }
 }
 
@@ -229,8 +229,8 @@ impl TwoPhaseCommit {
     }
 
     fn check_arguments(&self, site: &str) -> Result<()> {
-        if self.options.inbox_max == 0 {
-            return Err(invalid_argument("inbox_max", 0, "at least 1"));
+        if self.options.max_pending_proposals == 0 {
+            return Err(invalid_argument("max_pending_proposals", 0, "at least 1"));
         }
         check_path(&self.path)?;
         check_duration("timeout", self.options.timeout)?;
@@ -263,7 +263,8 @@ impl TwoPhaseCommit {
             let inbox = self.inbox_path(site);
             match self.zk.exists(&inbox).await? {
                 None => self.zk.ensure(&inbox).await?,
-                Some(stat) if stat.num_children.unsigned_abs() < self.options.inbox_max => {}
+                Some(stat)
+                    if stat.num_children.unsigned_abs() < self.options.max_pending_proposals => {}
                 Some(_) => {
                     warn!(path = inbox, "aborting a change: the inbox is full");
                     return Ok(false);

@@ -55,7 +55,6 @@ pub(crate) struct SharedClientState {
     pub(crate) max_watch_events: usize,
     pub(crate) max_request_bytes: usize,
     pub(crate) max_reply_bytes: usize,
-    /// The first and the longest wait between two attempts.
     pub(crate) backoff: Duration,
     pub(crate) max_backoff: Duration,
     pub(crate) random: RandomSource,

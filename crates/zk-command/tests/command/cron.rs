@@ -25,7 +25,7 @@ fn start_cron_with(
     schedule: &str,
     script: &str,
 ) -> (Child, Output) {
-    let common = ["cron", "--retry-pause=0", "--grace=1s"];
+    let common = ["cron", "--backoff=0", "--grace=1s"];
     let job = ["/job", schedule, "--", "sh", "-c", script];
     with_output(spawn_zk(server, &[&common, options, &job].concat()))
 }
@@ -94,7 +94,7 @@ async fn an_interrupted_run_moves_if_its_command_exits_with_zero_or_ignores_the_
     for trap in ["exit 0", ""] {
         let server = start_server_with_due_job().await;
         let script = format!("trap '{trap}' TERM; {WAITING_SCRIPT}");
-        let options = ["--attempts-max=1"];
+        let options = ["--max-attempts=1"];
         let (first, mut output) = start_cron_with(&server, &options, "@every 99years", &script);
         assert_eq!(next_line(&mut output).await, "running");
         terminate(&first);
@@ -109,7 +109,7 @@ async fn the_run_timeout_fails_a_command_that_exits_with_zero_or_ignores_the_sig
     for trap in ["exit 0", ""] {
         let server = start_server_with_due_job().await;
         let script = format!("trap '{trap}' TERM; {WAITING_SCRIPT}");
-        let options = ["--run-timeout=500ms", "--attempts-max=1"];
+        let options = ["--run-timeout=500ms", "--max-attempts=1"];
         let (mut child, _output) = start_cron_with(&server, &options, "@every 99years", &script);
         let mut errors = BufReader::new(child.stderr.take().unwrap()).lines();
         wait_for_line(&mut errors, "the command has exceeded --run-timeout").await;

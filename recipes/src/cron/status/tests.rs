@@ -108,7 +108,7 @@ fn a_handler_can_name_the_pause_or_give_up() {
 
 #[test]
 fn a_run_that_snoozes_uses_no_attempt() {
-    let mut fleet = Fleet::hourly(CronOptions::default().attempts_max(1));
+    let mut fleet = Fleet::hourly(CronOptions::default().max_attempts(1));
     let (time, _) = fleet.wait_for_attempt();
     for number in [2, 3] {
         fleet.fail(JobError::snooze(SECOND));

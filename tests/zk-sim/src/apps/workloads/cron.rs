@@ -45,8 +45,8 @@ pub(super) async fn use_cron_job(mut task: AppTask) {
 /// Runs the job from the start of an instance to its shutdown.
 async fn run_instance(task: &mut AppTask, period: Duration) -> zk_recipes::Result<()> {
     let options = CronOptions::default()
-        .retry_pause(period / 8)
-        .work_max(task.think_time * 4)
+        .backoff(period / 8)
+        .timeout(task.think_time * 4)
         .shutdown_grace(task.random.exponential_delay(task.think_time / 2));
     let (host, schedule) = (task.app.to_string(), Schedule::every(period)?);
     let job = CronJob::with_options(&task.zk, CRON_PATH, host, schedule, options);

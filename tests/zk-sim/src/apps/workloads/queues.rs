@@ -48,10 +48,10 @@ pub(super) fn start(task: &mut AppTask, kind: QueueKind, consumer: ConsumerKind)
     let random = &mut task.common_random;
     let mut options = QueueOptions::default();
     if random.chance(300) {
-        options = options.items_max(3);
+        options = options.max_items(3);
     }
     if random.chance(300) {
-        options = options.work_max(Duration::from_secs(1));
+        options = options.timeout(Duration::from_secs(1));
     }
     if kind != QueueKind::Delay && random.chance(250) {
         options = options.format(match consumer {

@@ -114,7 +114,7 @@ async fn publish_config(mut task: AppTask) {
 
 async fn follow_config(task: AppTask) {
     let check = |value: &u64| is_valid_value(*value).then_some(()).ok_or("invalid");
-    let options = ConfigOptions::default().client(task.app.to_string());
+    let options = ConfigOptions::default().id(task.app.to_string());
     let mut values = Config::with_options(&task.zk, CONFIG_PATH, options.check(check)).values();
     while let Some(value) = task.expect_item("configuration", values.next().await) {
         task.report(AppReport::Value(CONFIG_PATH, ValueReport::Shown(*value)));
