@@ -448,7 +448,7 @@ async fn check_identities(zk: &Client) {
     // The client connects again, and proves again the identity that was accepted.
     let ids = zk.who_am_i().await.unwrap();
     assert!(ids.iter().any(|id| id.scheme == "digest"), "{ids:?}");
-    assert_eq!(zk.state(), State::Connected { read_only: false });
+    assert_eq!(zk.state(), State::Connected);
 }
 
 async fn check_sessions(server: &ServerProcess) {

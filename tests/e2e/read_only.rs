@@ -108,7 +108,7 @@ fn a_client_of_a_read_only_member_finds_one_that_accepts_writes() {
         // The client tries the servers in random order.
         let zk = loop {
             let zk = builder.clone().read_only(true).connect().await.unwrap();
-            if zk.state() == (State::Connected { read_only: true }) {
+            if zk.state() == State::ConnectedReadOnly {
                 break zk;
             }
         };

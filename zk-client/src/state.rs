@@ -14,11 +14,12 @@ use std::fmt;
 pub enum State {
     /// There is no session. The client is opening one.
     Connecting,
-    /// The session is connected to a server.
-    Connected {
-        /// Whether the server is read-only, because it has lost its quorum.
-        read_only: bool,
-    },
+    /// The session is connected to a server that is part of a quorum.
+    Connected,
+    /// The session is connected to a server that has lost its quorum. Reads may return outdated
+    /// data, and writes fail. Only a client with [`read_only`](crate::ClientConfig::read_only)
+    /// uses such a server.
+    ConnectedReadOnly,
     /// The client has lost its connection and tries to reconnect. The session may have expired.
     Suspended,
     /// The client was closed or detached.
@@ -29,8 +30,8 @@ impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
             Self::Connecting => "connecting",
-            Self::Connected { read_only: false } => "connected",
-            Self::Connected { read_only: true } => "connected read-only",
+            Self::Connected => "connected",
+            Self::ConnectedReadOnly => "connected read-only",
             Self::Suspended => "suspended",
             Self::Closed => "closed",
         })

@@ -66,7 +66,7 @@ async fn a_read_is_served_elsewhere_within_two_seconds_and_the_client_stays_conn
     connection.expect_exists("/a", 0).await;
     read.await.unwrap();
     let change = states.next().await.unwrap();
-    assert_eq!(change.to, State::Connected { read_only: false });
+    assert_eq!(change.to, State::Connected);
     assert_eq!(change.server, Some(other.address()));
 }
 

@@ -673,7 +673,7 @@ async fn the_client_and_its_streams_continue_after_an_expired_session() {
     let error = session.get("/a").await.unwrap_err();
     let expired = ErrorKind::SessionEnded(SessionEnd::Expired);
     assert_error(&error, &expired, Outcome::NotApplied);
-    let connected = State::Connected { read_only: false };
+    let connected = State::Connected;
     let mut from = connected;
     for to in [State::Suspended, State::Connecting, connected] {
         let change = states.next().await.unwrap();

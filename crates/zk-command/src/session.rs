@@ -204,7 +204,7 @@ impl CliSession {
     pub(crate) async fn close(self) {
         // Without a connection, the session expires on its own, so zk does not have to wait.
         let drain = match self.root.state() {
-            State::Connected { .. } => CLOSE_TIMEOUT,
+            State::Connected | State::ConnectedReadOnly => CLOSE_TIMEOUT,
             _ => Duration::ZERO,
         };
         let _ = self.root.close(drain).await;

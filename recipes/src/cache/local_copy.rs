@@ -46,7 +46,7 @@ impl CopyStatus {
         let Self::Synced { zk, is_partial } = self else {
             return true;
         };
-        *is_partial || zk.state() != State::Connected { read_only: false }
+        *is_partial || zk.state() != State::Connected
     }
 }
 

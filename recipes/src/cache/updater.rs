@@ -585,7 +585,12 @@ impl CacheSpec {
 async fn add_watch(zk: &Handle, spec: &CacheSpec) -> Result<CacheEvents> {
     let disconnects = zk
         .states()
-        .filter(|change| ready(!matches!(change.to, State::Connected { .. })))
+        .filter(|change| {
+            ready(!matches!(
+                change.to,
+                State::Connected | State::ConnectedReadOnly
+            ))
+        })
         .map(|_| Ok(CacheEvent::Disconnected));
     let watch = zk.watch(&*spec.root);
     let events = match spec.scope {

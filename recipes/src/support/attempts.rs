@@ -117,7 +117,7 @@ fn not_connected_error(zk: &Handle) -> Error {
 pub(crate) async fn wait_for_disconnect(zk: &Handle) {
     let mut changes = zk.states();
     let mut state = Some(zk.state());
-    while let Some(State::Connected { read_only: false }) = state {
+    while state == Some(State::Connected) {
         state = changes.next().await.map(|change| change.to);
     }
 }
@@ -146,7 +146,7 @@ pub(crate) async fn with_timeout<T>(
 ) -> Result<Option<T>> {
     match tokio::time::timeout(limit, wait).await {
         Ok(result) => result.map(Some),
-        Err(_) if zk.state() == (State::Connected { read_only: false }) => Ok(None),
+        Err(_) if zk.state() == State::Connected => Ok(None),
         Err(_) => Err(not_connected_error(zk)),
     }
 }

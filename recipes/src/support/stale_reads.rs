@@ -26,7 +26,7 @@ pub(crate) async fn sync_unless_read_only(zk: &Handle, path: &str) -> Result<()>
 
 async fn wait_for_read_only_server(zk: &Handle) {
     let mut changes = zk.states();
-    while zk.state() != (State::Connected { read_only: true }) {
+    while zk.state() != State::ConnectedReadOnly {
         if changes.next().await.is_none() {
             // The client has stopped, so the sync fails with the reason.
             return std::future::pending().await;
@@ -36,7 +36,7 @@ async fn wait_for_read_only_server(zk: &Handle) {
 
 /// Whether the client lacks a connection to a server that is part of a quorum.
 pub(crate) fn is_stale(zk: &Handle) -> bool {
-    zk.state() != (State::Connected { read_only: false }) || zk.session().end().is_some()
+    zk.state() != State::Connected || zk.session().end().is_some()
 }
 
 /// Declares `is_stale` for a recipe that reads by requests. The argument names its handle's field.

@@ -674,11 +674,10 @@ impl Driver {
         if to == State::Suspended {
             metrics::count_lost_connection();
         }
-        if from != State::Connecting && matches!(to, State::Connected { .. }) {
+        let is_connected = matches!(to, State::Connected | State::ConnectedReadOnly);
+        if is_connected && from != State::Connecting {
             metrics::count_reconnect();
         }
-
-        let is_connected = matches!(to, State::Connected { .. });
         if is_connected {
             self.hosts.on_accepted();
             self.connect_attempts = Some(0);

@@ -325,7 +325,7 @@ impl Handle {
     /// server. After a server has become silent, this stays `true` until the client notices that.
     #[must_use]
     pub fn is_connected(&self) -> bool {
-        matches!(self.state(), State::Connected { .. })
+        matches!(self.state(), State::Connected | State::ConnectedReadOnly)
     }
 
     /// A stream of state changes from now on. It is empty if the client is closed.

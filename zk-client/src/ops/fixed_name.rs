@@ -155,7 +155,7 @@ async fn read_after_lost_reply(zk: &Handle, path: &str) -> Result<Option<Stat>> 
 /// Returns the errors of a plain create that `commit_once` would hide. It waits for a quorum, and
 /// it creates a missing root for its key.
 async fn check_preconditions(create: &Create, session: &SessionRef) -> Result<()> {
-    if matches!(session.state(), State::Connected { read_only: true }) {
+    if session.state() == State::ConnectedReadOnly {
         return Err(create.not_applied_error(ErrorKind::NotReadOnly));
     }
     let needs_root = create.parents == Parents::Require && session.root() != "/";

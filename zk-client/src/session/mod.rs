@@ -688,7 +688,11 @@ impl<T> Session<T> {
         let connection = EstablishedConnection::new(handshake, response.has_extensions);
         self.phase = ConnectionPhase::Established(connection);
         // After a move, only the server changes.
-        self.state = State::Connected { read_only };
+        self.state = if read_only {
+            State::ConnectedReadOnly
+        } else {
+            State::Connected
+        };
         self.actions
             .push_back(SessionAction::StateChanged(self.state));
         self.send_auths(now);

@@ -46,7 +46,7 @@ impl<T> Session<T> {
 
     /// Whether the client is connected to a read-only server.
     pub(crate) fn is_read_only(&self) -> bool {
-        self.state == State::Connected { read_only: true }
+        self.state == State::ConnectedReadOnly
     }
 
     /// The time from a ping to the end of a move, with two steps for the new connection.

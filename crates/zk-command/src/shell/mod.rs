@@ -125,8 +125,8 @@ impl Shell {
             .map(|session| session.chroot_handle().state())
         {
             None | Some(State::Closed) => "CLOSED",
-            Some(State::Connected { read_only: true }) => "CONNECTEDREADONLY",
-            Some(State::Connected { read_only: false }) => "CONNECTED",
+            Some(State::ConnectedReadOnly) => "CONNECTEDREADONLY",
+            Some(State::Connected) => "CONNECTED",
             Some(_) => "CONNECTING",
         };
         let (server, count) = (&self.options.server, self.history.len());
