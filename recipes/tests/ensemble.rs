@@ -10,7 +10,7 @@ use zk_recipes::discovery::RecordType;
 use zk_recipes::election::LeaderGuard;
 use zk_recipes::group::FleetEvent;
 use zk_recipes::queue::QueueOptions;
-use zk_recipes::tasks::{CommitOptions, Decision, Task, WorkOptions};
+use zk_recipes::tasks::{CommitOptions, Decision, PartitionerOptions, Task, TaskPoolOptions};
 use zk_recipes::*;
 use zk_testkit::Ensemble;
 
@@ -206,8 +206,9 @@ async fn ids_stay_unique_and_registrations_stay_visible() -> Result<()> {
 #[tokio::test]
 async fn shared_work_stays_with_its_worker_and_then_passes_on() -> Result<()> {
     let (mut ensemble, a, b) = start_ensemble().await;
-    let options = || WorkOptions::default().settle(Duration::ZERO);
+    let options = || PartitionerOptions::default().settle(Duration::ZERO);
     let partitioner = |zk| Partitioner::with_options(zk, "/items", ["item"], options());
+    let options = || TaskPoolOptions::default().settle(Duration::ZERO);
     let pool = |zk| TaskPool::with_options(zk, "/pool", options());
     let obtain_lease = async |zk, id| {
         TimeLease::new(zk, "/lease", id)

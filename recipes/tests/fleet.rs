@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use zk_recipes::tasks::WorkOptions;
+use zk_recipes::tasks::PartitionerOptions;
 use zk_recipes::{
     Barrier, DoubleBarrier, Error, LeaderLatch, MultiLock, Mutex, Partitioner, Registry, RwLock,
     Semaphore, ServiceInstance, TtlNode, WorkerIds, escape_name,
@@ -126,7 +126,7 @@ async fn a_provider_avoids_the_broken_instance_and_not_those_with_rare_failures(
 async fn members_warn_only_while_their_items_differ() {
     use_test_runtime();
     let (_server, zk) = start_with_client().await;
-    let options = WorkOptions::default().settle(Duration::ZERO);
+    let options = PartitionerOptions::default().settle(Duration::ZERO);
     for (path, new_items, warns) in [("/p", ["b", "a"], false), ("/q", ["a", "c"], true)] {
         let join =
             |items, id| Partitioner::with_options(&zk, path, items, options.clone()).join(id);

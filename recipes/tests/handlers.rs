@@ -12,7 +12,7 @@ use zk_client::{CancellationToken, Client, ErrorKind};
 use zk_recipes::cron::{CronOptions, CronRun};
 use zk_recipes::election::LeaderGuard;
 use zk_recipes::job_queue::JobQueueOptions;
-use zk_recipes::tasks::{PartitionGuard, Task, TaskGuard, WorkOptions};
+use zk_recipes::tasks::{PartitionGuard, PartitionerOptions, Task, TaskGuard, TaskPoolOptions};
 use zk_recipes::{
     CronJob, Job, JobError, JobQueue, LeaderLatch, LeaderSelector, Partitioner, Result, Schedule,
     TaskPool, Term,
@@ -130,7 +130,6 @@ impl Recipe {
         sender: CallSender,
     ) -> Result<()> {
         let short = Duration::from_millis(1);
-        let work_options = WorkOptions::default().settle(short).shutdown_grace(grace);
         let lead = |leader: LeaderGuard| sender.call(&leader, None);
         match self {
             Self::Jobs => {
@@ -156,12 +155,18 @@ impl Recipe {
                 selector.run(shutdown, lead).await
             }
             Self::Partitions => {
-                let partitioner = Partitioner::with_options(&zk, PATH, ["only"], work_options);
+                let options = PartitionerOptions::default()
+                    .settle(short)
+                    .shutdown_grace(grace);
+                let partitioner = Partitioner::with_options(&zk, PATH, ["only"], options);
                 let handler = |partition: PartitionGuard| sender.call(&partition, None);
                 partitioner.run(id, shutdown, handler).await
             }
             Self::Tasks => {
-                let pool = TaskPool::with_options(&zk, PATH, work_options);
+                let options = TaskPoolOptions::default()
+                    .settle(short)
+                    .shutdown_grace(grace);
+                let pool = TaskPool::with_options(&zk, PATH, options);
                 let handler = |task: TaskGuard| sender.call(&task, None);
                 pool.run(id, shutdown, handler).await
             }
@@ -420,7 +425,7 @@ async fn a_replaced_member_gives_its_handlers_their_grace(recipe: Recipe) {
 async fn a_rebalance_gives_a_partition_its_grace() {
     let (_server, [a, b]) = start_with_proxied_clients().await;
     let start = |zk: &Client, id: &'static str| {
-        let options = WorkOptions::default().settle(Duration::ZERO);
+        let options = PartitionerOptions::default().settle(Duration::ZERO);
         let options = options.shutdown_grace(LONG_GRACE);
         let partitioner = Partitioner::with_options(zk, PATH, ["x", "y"], options);
         let (sender, calls) = mpsc::unbounded_channel();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use zk_client::{Client, ErrorKind, Outcome};
 use zk_recipes::queue::Delivery;
-use zk_recipes::tasks::{Task, WorkOptions};
+use zk_recipes::tasks::{Task, TaskPoolOptions};
 use zk_recipes::{ConfigStore, Queue, TaskPool, TwoPhaseCommit};
 use zk_testkit::{OpCode, TestServer};
 
@@ -118,7 +118,7 @@ async fn a_worker_records_a_deletion_on_a_full_quota() {
     zk.create("/app/old", "").await.unwrap();
 
     let tenant = connect_tenant(&server).await;
-    let options = WorkOptions::default().settle(Duration::ZERO);
+    let options = TaskPoolOptions::default().settle(Duration::ZERO);
     let mut tasks = TaskPool::with_options(&tenant, "/pool", options).join("host-1");
     let task = or_timeout(tasks.next()).await.unwrap().unwrap();
     limit_znodes(&zk, "/app", 0).await;

@@ -10,8 +10,8 @@ use futures::{FutureExt, StreamExt};
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::{Acl, Client, ErrorKind, Handle, Id, Parents, Perms};
 use zk_recipes::tasks::{
-    CommitOptions, Decision, PartitionGuard, Partitions, Proposal, Proposals, Standby, Task,
-    TaskGuard, Tasks, TimeLeaseOptions, WorkOptions,
+    CommitOptions, Decision, PartitionGuard, PartitionerOptions, Partitions, Proposal, Proposals,
+    Standby, Task, TaskGuard, TaskPoolOptions, Tasks, TimeLeaseOptions,
 };
 use zk_recipes::{
     Error, Layout, LockOptions, LossReason, Partitioner, TaskPool, TimeLease, TwoPhaseCommit,
@@ -27,7 +27,7 @@ use crate::common::{
 const PARTITIONED_ITEMS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 
 fn partitioner(zk: &Handle) -> Partitioner {
-    let options = WorkOptions::default().settle(Duration::ZERO);
+    let options = PartitionerOptions::default().settle(Duration::ZERO);
     Partitioner::with_options(zk, "/p", PARTITIONED_ITEMS, options)
 }
 
@@ -174,7 +174,7 @@ async fn the_kazoo_layout_has_the_names_and_partitions_of_kazoo() {
     let (_server, zk) = start_with_client().await;
     let lock = LockOptions::default();
     let lock = lock.layout(Layout::Kazoo).parents(Parents::Persistent);
-    let options = WorkOptions::default().lock(lock);
+    let options = PartitionerOptions::default().lock(lock);
     let partitioner =
         Partitioner::with_options(&zk, "/p", PARTITIONED_ITEMS, options.settle(Duration::ZERO));
     let mut first = partitioner.join("host-1");
@@ -247,7 +247,7 @@ async fn each_item_has_one_worker_while_members_come_and_go() {
 }
 
 fn task_pool(zk: &Handle) -> TaskPool {
-    TaskPool::with_options(zk, "/t", WorkOptions::default().settle(Duration::ZERO))
+    TaskPool::with_options(zk, "/t", TaskPoolOptions::default().settle(Duration::ZERO))
 }
 
 async fn next_task(tasks: &mut Tasks) -> TaskGuard {

@@ -15,7 +15,7 @@ use zk_recipes::election::{LeaderGuard, Role};
 use zk_recipes::group::{Agent, FleetEvent, FleetOptions};
 use zk_recipes::job_queue::JobQueueOptions;
 use zk_recipes::queue::{QueueFormat, QueueOptions};
-use zk_recipes::tasks::{CommitOptions, Standby, Task, WorkOptions};
+use zk_recipes::tasks::{CommitOptions, PartitionerOptions, Standby, Task, TaskPoolOptions};
 use zk_recipes::value::IdOptions;
 use zk_recipes::*;
 
@@ -424,7 +424,7 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
     }),
     ("Partitioner", || {
         Holder::from_stream(|actor| {
-            let (jobs, options) = (actor.jobs.iter().copied(), work_options(actor));
+            let (jobs, options) = (actor.jobs.iter().copied(), partitioner_options(actor));
             let partitioner = Partitioner::with_options(&actor.zk, &actor.path, jobs, options);
             partitioner
                 .join(actor.name())
@@ -692,14 +692,17 @@ fn look_up_port(names: &Ddns) -> Option<u16> {
     ports.max()
 }
 
-fn work_options(actor: &Actor) -> WorkOptions {
-    WorkOptions::default()
+fn partitioner_options(actor: &Actor) -> PartitionerOptions {
+    PartitionerOptions::default()
         .lock(actor.options())
         .settle(actor.duration_or(SECOND))
 }
 
 pub(super) fn pool(actor: &Actor) -> TaskPool {
-    TaskPool::with_options(&actor.zk, &actor.path, work_options(actor))
+    let options = TaskPoolOptions::default()
+        .lock(actor.options())
+        .settle(actor.duration_or(SECOND));
+    TaskPool::with_options(&actor.zk, &actor.path, options)
 }
 
 fn task_guards(actor: &Actor) -> LocalBoxStream<'static, zk_recipes::Result<ResourceGuard>> {

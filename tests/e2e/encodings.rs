@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::json;
 use zk_client::{CancellationToken, Client};
-use zk_recipes::tasks::{CommitOptions, Standby, Task, WorkOptions};
+use zk_recipes::tasks::{CommitOptions, Standby, Task, TaskPoolOptions};
 use zk_recipes::{ConfigStore, Fleet, JobError, JobQueue, TaskPool, TwoPhaseCommit};
 use zk_testkit::TestServer;
 
@@ -40,7 +40,11 @@ async fn our_own_recipes_write_the_golden_znodes() {
 }
 
 async fn dump_tasks(zk: &Client, dump: &mut ZnodeDump) {
-    let pool = TaskPool::with_options(zk, "/pool", WorkOptions::default().settle(Duration::ZERO));
+    let pool = TaskPool::with_options(
+        zk,
+        "/pool",
+        TaskPoolOptions::default().settle(Duration::ZERO),
+    );
     pool.publish("cold", &Task::new("copy")).await.unwrap();
     for (name, standby) in [("hot", Standby::Hot), ("warm", Standby::Warm)] {
         let task = Task::new("copy").standby(standby).paused(true);

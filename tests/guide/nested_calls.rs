@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use zk_client::{CancellationToken, Client};
 use zk_recipes::cache::{ChildrenCache, NodeCache, TreeCache};
-use zk_recipes::tasks::{Task, WorkOptions};
+use zk_recipes::tasks::{PartitionerOptions, Task, TaskPoolOptions};
 use zk_recipes::{
     AtomicLong, Barrier, Config, ConfigStore, CronJob, Ddns, DelayQueue, DoubleBarrier, Fleet,
     Group, IdAllocator, JobError, JobQueue, LeaderLatch, LeaderSelector, LeaderView, MultiLock,
@@ -47,9 +47,10 @@ fn each_handler_can_call_each_recipe() {
             LeaderSelector::new(&zk, "/selector", "a")
         );
 
-        let options = WorkOptions::default().settle(Duration::ZERO);
-        let partitioner = Partitioner::with_options(&zk, "/items", ["x"], options.clone());
+        let options = PartitionerOptions::default().settle(Duration::ZERO);
+        let partitioner = Partitioner::with_options(&zk, "/items", ["x"], options);
         run_once!(zk, "/of-partition", partitioner, "a");
+        let options = TaskPoolOptions::default().settle(Duration::ZERO);
         let pool = TaskPool::with_options(&zk, "/pool", options);
         pool.publish("x", &Task::new("")).await?;
         run_once!(zk, "/of-task", pool, "a");
@@ -142,14 +143,15 @@ async fn call_members(zk: &Client) -> Result<()> {
 }
 
 async fn call_shared_work(zk: &Client) -> Result<()> {
-    let options = WorkOptions::default().settle(Duration::ZERO);
-    let pool = TaskPool::with_options(zk, "/pool", options.clone());
+    let options = TaskPoolOptions::default().settle(Duration::ZERO);
+    let pool = TaskPool::with_options(zk, "/pool", options);
     pool.publish("x", &Task::new("")).await?;
     let mut tasks = pool.join("a");
     if let Some(task) = tasks.next().await {
         task?.save("1").await?;
     }
     pool.remove("x").await?;
+    let options = PartitionerOptions::default().settle(Duration::ZERO);
     let mut partitions = Partitioner::with_options(zk, "/items", ["x"], options).join("a");
     drop(partitions.next().await.transpose()?);
     drop(TimeLease::new(zk, "/lease", "a").acquire(HOUR).await?);

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::sync::{Notify, mpsc};
 use zk_client::{BigEndian, Client, Parents, Raw};
 use zk_recipes::queue::{QueueFormat, QueueOptions};
-use zk_recipes::tasks::{TimeLeaseOptions, WorkOptions};
+use zk_recipes::tasks::{PartitionerOptions, TimeLeaseOptions};
 use zk_recipes::value::{IdOptions, ValueOptions};
 use zk_recipes::{
     AtomicLong, AtomicValue, Barrier, DelayQueue, DoubleBarrier, Group, Guard, IdAllocator, Layout,
@@ -133,7 +133,7 @@ impl Agent {
             "node" => keep_until_release(PersistentNode::new(zk, path, ITEM)),
             "ttl-node" => keep_until_release(TtlNode::create(zk, path, ITEM, LEASE_TIME).await?),
             "partition" => {
-                let options = WorkOptions::default().lock(locks);
+                let options = PartitionerOptions::default().lock(locks);
                 keep_until_release(
                     Partitioner::with_options(zk, path, ["a", "b"], options).join(&self.id),
                 )

@@ -3,12 +3,13 @@
 //! This reads the same stream of guards as an application that calls `join`. The member restarts
 //! and declines the work, so a handler's result decides only how its guard is released.
 
+use std::time::Duration;
+
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::timeout;
 use zk_client::Handle;
 
-use super::WorkOptions;
 use super::guard_stream::{Member, spawn_member};
 use crate::error::Result;
 use crate::guard::term::Recall;
@@ -21,14 +22,14 @@ pub(super) async fn run_handlers<M: Member<Guard: HandlerGuard>, F>(
     zk: &Handle,
     path: &str,
     member: Result<M>,
-    options: &WorkOptions,
+    shutdown_grace: Duration,
     signal: impl Future,
     mut handler: impl FnMut(M::Guard) -> F,
 ) -> Result<()>
 where
     F: Future<Output = Result<(), JobError>> + Send + 'static,
 {
-    let shutdown = Shutdown::new(options.shutdown_grace);
+    let shutdown = Shutdown::new(shutdown_grace);
     let mut membership = Ok(());
     let work = async {
         let mut guards = spawn_member(zk, member, Recall::PlanEnd).0.boxed();

@@ -24,7 +24,6 @@ use tracing::{Span, info_span, warn};
 use zk_client::__private::AclRule;
 use zk_client::{AsHandle, Handle};
 
-use super::WorkOptions;
 use super::assignment::{assign_evenly, assign_round_robin};
 use super::declines::FailureCounter;
 use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
@@ -38,11 +37,29 @@ use crate::guard::term::Recall;
 use crate::job::{HandlerGuard, JobError};
 use crate::layout::{Layout, LockKind, child_path};
 use crate::lock::lock_queue::LockQueue;
+use crate::lock::options::LockOptions;
 use crate::resource::Resource;
 use crate::support::arguments::{check_name, check_path};
+use crate::support::options::options;
 
 /// How often a member repeats its warning about different items.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+options! {
+    /// Options of a [`Partitioner`]. All members must use the same options.
+    PartitionerOptions {
+        /// Sets the options of the locks on the items. Their ACL protects all znodes. With
+        /// [`Layout::Kazoo`], the partitioner is compatible with kazoo's `SetPartitioner`. Default:
+        /// the options of a [`Mutex`](crate::Mutex).
+        lock(LockOptions): LockOptions = LockOptions::default();
+        /// Sets how long a member waits after a change of the members before it takes or gives back
+        /// items. So several changes within a short time move an item only once. Default: `1s`.
+        settle(Duration): Duration = Duration::from_secs(1), as "humantime_serde";
+        /// Sets how long a handler of [`run`](Partitioner::run) may continue after a shutdown or a
+        /// rebalance has begun. It keeps its item meanwhile. Default: zero, so items move at once.
+        shutdown_grace(Duration): Duration = Duration::ZERO, as "humantime_serde";
+    }
+}
 
 /// Divides a set of items, such as queues or the partitions of a stream, among all live members.
 /// Each item belongs to one member at a time, and the numbers of items of two members differ by at
@@ -71,7 +88,7 @@ pub struct Partitioner {
     zk: Handle,
     path: String,
     items: Arc<BTreeSet<String>>,
-    options: WorkOptions,
+    options: PartitionerOptions,
 }
 
 impl Partitioner {
@@ -83,7 +100,7 @@ impl Partitioner {
         path: impl Into<String>,
         items: impl IntoIterator<Item = I>,
     ) -> Self {
-        Self::with_options(zk, path, items, WorkOptions::default())
+        Self::with_options(zk, path, items, PartitionerOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
@@ -92,7 +109,7 @@ impl Partitioner {
         zk: &impl AsHandle,
         path: impl Into<String>,
         items: impl IntoIterator<Item = I>,
-        options: WorkOptions,
+        options: PartitionerOptions,
     ) -> Self {
         let path = path.into();
         Self {
@@ -118,7 +135,7 @@ impl Partitioner {
     /// | loses the item | restarts on one of the members, and the handler is dropped |
     ///
     /// For a shutdown or a rebalance, the handler can await [`stopping`](crate::Term::stopping),
-    /// and gets [`shutdown_grace`](WorkOptions::shutdown_grace). After a shutdown, this call
+    /// and gets [`shutdown_grace`](PartitionerOptions::shutdown_grace). After a shutdown, this call
     /// returns at most 3 s after the grace, even without a connection. It waits longer only for a
     /// handler that blocks its thread.
     ///
@@ -143,7 +160,7 @@ impl Partitioner {
             &self.zk,
             &self.path,
             member,
-            &self.options,
+            self.options.shutdown_grace,
             shutdown,
             handler,
         )
@@ -167,7 +184,14 @@ impl Partitioner {
         Ok(PartitionerMember {
             partitioner: self.clone(),
             digest,
-            group: WorkerGroup::join(&self.zk, party, id, Some(digest), &self.options)?,
+            group: WorkerGroup::join(
+                &self.zk,
+                party,
+                id,
+                Some(digest),
+                &self.options.lock,
+                self.options.settle,
+            )?,
             contenders: BTreeMap::new(),
         })
     }
@@ -183,7 +207,7 @@ guard_stream! {
     /// ```
     /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
     /// # zk_testkit::run_example(async |zk, _| {
-    /// let options = WorkOptions::default().settle(Duration::ZERO);
+    /// let options = PartitionerOptions::default().settle(Duration::ZERO);
     /// let partitioner = Partitioner::with_options(&zk, "/import", ["orders"], options);
     /// let mut partitions = partitioner.join("host-1");
     /// assert_eq!(partitions.next().await.unwrap()?.item(), "orders");
@@ -206,7 +230,7 @@ guard! {
     /// ```
     /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
     /// # zk_testkit::run_example(async |zk, _| {
-    /// let options = WorkOptions::default().settle(Duration::ZERO);
+    /// let options = PartitionerOptions::default().settle(Duration::ZERO);
     /// let partitioner = Partitioner::with_options(&zk, "/import", ["orders"], options);
     /// let mut partitions = partitioner.join("host-1");
     /// let partition: PartitionGuard = partitions.next().await.unwrap()?;

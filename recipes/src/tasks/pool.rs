@@ -20,7 +20,6 @@ use tracing::warn;
 use zk_client::__private::AclRule;
 use zk_client::{AsHandle, ErrorKind, Handle, Node, Txn, TxnResult};
 
-use super::WorkOptions;
 use super::guard_stream::{guard_stream, spawn_member};
 use super::member_handlers::run_handlers;
 use super::pool_member::PoolMember;
@@ -31,14 +30,31 @@ use crate::job::JobError;
 use crate::layout::json::set_fields;
 use crate::layout::{child_path, is_reserved_name};
 use crate::lock::lock_queue::LockQueue;
+use crate::lock::options::LockOptions;
 use crate::resource::Resource;
 use crate::support::arguments::{check_name, check_path};
 use crate::support::attempts::RetryExt;
+use crate::support::options::options;
 use crate::support::removal::delete_unless_newer;
 use crate::support::stale_reads::is_stale_method;
 
 /// Number of tasks that [`TaskPool::status`] reads at the same time.
 const CONCURRENT_READS_MAX: usize = 32;
+
+options! {
+    /// Options of a [`TaskPool`]. All members must use the same options.
+    pub(super) TaskPoolOptions {
+        /// Sets the options of the elections in which the tasks get their workers. Their ACL
+        /// protects all znodes. Default: the options of a [`Mutex`](crate::Mutex).
+        lock(LockOptions): LockOptions = LockOptions::default();
+        /// Sets how long a member waits after a change of the members or tasks before it takes or
+        /// gives back tasks. So several changes move a task only once. Default: `1s`.
+        settle(Duration): Duration = Duration::from_secs(1), as "humantime_serde";
+        /// Sets how long a handler of [`run`](TaskPool::run) may continue after a shutdown or a
+        /// rebalance has begun. It keeps its task meanwhile. Default: zero, so tasks move at once.
+        shutdown_grace(Duration): Duration = Duration::ZERO, as "humantime_serde";
+    }
+}
 
 /// Long-running tasks, such as the replication of a database, and the members that work on them.
 /// Each task has one worker at a time. When the worker fails, another member continues from the
@@ -63,7 +79,7 @@ const CONCURRENT_READS_MAX: usize = 32;
 pub struct TaskPool {
     pub(super) zk: Handle,
     pub(super) path: String,
-    pub(super) options: WorkOptions,
+    pub(super) options: TaskPoolOptions,
 }
 
 /// A task and the members that work on it or stand by.
@@ -98,12 +114,16 @@ impl TaskPool {
     /// Returns the tasks at `path`. This sends no request.
     #[must_use]
     pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
-        Self::with_options(zk, path, WorkOptions::default())
+        Self::with_options(zk, path, TaskPoolOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
     #[must_use]
-    pub fn with_options(zk: &impl AsHandle, path: impl Into<String>, options: WorkOptions) -> Self {
+    pub fn with_options(
+        zk: &impl AsHandle,
+        path: impl Into<String>,
+        options: TaskPoolOptions,
+    ) -> Self {
         let path = path.into();
         Self {
             zk: options
@@ -349,7 +369,7 @@ impl TaskPool {
             &self.zk,
             &self.path,
             member,
-            &self.options,
+            self.options.shutdown_grace,
             shutdown,
             handler,
         )
@@ -400,7 +420,7 @@ guard_stream! {
     /// ```
     /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
     /// # zk_testkit::run_example(async |zk, _| {
-    /// let options = WorkOptions::default().settle(Duration::ZERO);
+    /// let options = TaskPoolOptions::default().settle(Duration::ZERO);
     /// let pool = TaskPool::with_options(&zk, "/copy", options);
     /// pool.publish("orders", &Task::new("from A to B")).await?;
     /// assert_eq!(pool.join("host-1").next().await.unwrap()?.name(), "orders");

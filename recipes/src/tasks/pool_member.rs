@@ -108,7 +108,14 @@ impl PoolMember {
         };
         Ok(Self {
             pool: pool.clone(),
-            group: WorkerGroup::join(&pool.zk, members, id, None, &pool.options)?,
+            group: WorkerGroup::join(
+                &pool.zk,
+                members,
+                id,
+                None,
+                &pool.options.lock,
+                pool.options.settle,
+            )?,
             tasks: start_cache("tasks", CacheScope::Children),
             elections: start_cache("workers", CacheScope::Tree),
             decoded_snapshot: Snapshot::default(),

@@ -25,7 +25,7 @@ use crate::support::attempts::{Attempt, RetryExt, repeat};
 #[non_exhaustive]
 pub enum Standby {
     /// No member. When the worker fails, the remaining members divide its tasks. This takes longer
-    /// by the time of [`WorkOptions::settle`](crate::tasks::WorkOptions::settle).
+    /// by the time of [`TaskPoolOptions::settle`](crate::tasks::TaskPoolOptions::settle).
     #[default]
     Cold,
     /// One member. It takes over as soon as the worker is gone.
@@ -115,7 +115,7 @@ guard! {
     /// ```
     /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
     /// # zk_testkit::run_example(async |zk, _| {
-    /// let options = WorkOptions::default().settle(Duration::ZERO);
+    /// let options = TaskPoolOptions::default().settle(Duration::ZERO);
     /// let pool = TaskPool::with_options(&zk, "/copy", options);
     /// pool.publish("orders", &Task::new("from A to B")).await?;
     /// let mut tasks = pool.join("host-1");

@@ -4,19 +4,20 @@
 //! the work on its own from that copy, so the group needs no leader.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use rand::RngExt;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::Handle;
 
-use super::WorkOptions;
 use super::declines::{Declines, FailureCounter, WAITING_DECLINES_MAX, publish_declines};
 use super::member_record::{ItemsDigest, MemberRecord};
 use crate::cache::znode_cache::{CacheOptions, CacheScope, ZnodeCache};
 use crate::error::Result;
 use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
 use crate::layout::{Layout, child_path};
+use crate::lock::options::LockOptions;
 use crate::simulation::rng;
 use crate::support::arguments::{check_duration, check_name};
 
@@ -38,14 +39,14 @@ impl WorkerGroup {
         directory: String,
         id: &str,
         items: Option<ItemsDigest>,
-        options: &WorkOptions,
+        lock: &LockOptions,
+        settle: Duration,
     ) -> Result<Self> {
         check_name("id", id)?;
-        if !options.settle.is_zero() {
-            check_duration("settle", options.settle)?;
+        if !settle.is_zero() {
+            check_duration("settle", settle)?;
         }
 
-        let lock = &options.lock;
         let has_kazoo_layout = lock.layout == Layout::Kazoo;
         let name = if has_kazoo_layout {
             format!("{:032x}-{id}", rng().random::<u128>())

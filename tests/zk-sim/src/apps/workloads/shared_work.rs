@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use tokio::time::sleep;
-use zk_recipes::tasks::{PartitionGuard, Standby, Task, TaskGuard, WorkOptions};
+use zk_recipes::tasks::{
+    PartitionGuard, PartitionerOptions, Standby, Task, TaskGuard, TaskPoolOptions,
+};
 use zk_recipes::{Partitioner, TaskPool, Term};
 
 use crate::apps::task::AppTask;
@@ -17,6 +19,8 @@ const TASK_POOL_PATH: &str = "/pool";
 pub(crate) const WORK_NAMES: [&str; 4] = ["a", "b", "c", "d"];
 /// The time between two reports of a holder.
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
+const SETTLE_TIME: Duration = Duration::from_millis(200);
+const SHUTDOWN_GRACE: Duration = REPORT_INTERVAL.saturating_mul(3);
 
 /// Each report but the first has the name of a partition or task, and the token of its holder.
 #[derive(Debug, Clone)]
@@ -32,7 +36,10 @@ pub(crate) enum WorkReport {
 
 /// Half of the members use `run`, and the others use `join`.
 pub(super) async fn use_partitioner(mut task: AppTask) {
-    let partitioner = Partitioner::with_options(&task.zk, PARTITIONER_PATH, WORK_NAMES, options());
+    let options = PartitionerOptions::default()
+        .settle(SETTLE_TIME)
+        .shutdown_grace(SHUTDOWN_GRACE);
+    let partitioner = Partitioner::with_options(&task.zk, PARTITIONER_PATH, WORK_NAMES, options);
     let id = task.draw_member_id();
     task.report(AppReport::Work(PARTITIONER_PATH, WorkReport::Joined));
     if task.random.chance(500) {
@@ -52,7 +59,10 @@ async fn work_on_partition(task: AppTask, guard: PartitionGuard) {
 }
 
 pub(super) fn start_task_pool(task: &mut AppTask) {
-    let pool = TaskPool::with_options(&task.zk, TASK_POOL_PATH, options());
+    let options = TaskPoolOptions::default()
+        .settle(SETTLE_TIME)
+        .shutdown_grace(SHUTDOWN_GRACE);
+    let pool = TaskPool::with_options(&task.zk, TASK_POOL_PATH, options);
     task.spawn(|task| publish_tasks(task, pool.clone()));
     task.spawn_background(|task| work_on_tasks(task, pool));
 }
@@ -153,10 +163,4 @@ impl Drop for ReportOnDrop<'_> {
     fn drop(&mut self) {
         self.task.report(self.report.clone());
     }
-}
-
-fn options() -> WorkOptions {
-    WorkOptions::default()
-        .settle(Duration::from_millis(200))
-        .shutdown_grace(REPORT_INTERVAL * 3)
 }
