@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use zk_client::{CancellationToken, Client, ErrorKind};
 use zk_recipes::cron::{CronOptions, CronRun};
-use zk_recipes::election::LeaderGuard;
+use zk_recipes::election::{ElectionOptions, LeaderGuard};
 use zk_recipes::job_queue::JobQueueOptions;
 use zk_recipes::tasks::{PartitionGuard, PartitionerOptions, Task, TaskGuard, TaskPoolOptions};
 use zk_recipes::{
@@ -130,6 +130,7 @@ impl Recipe {
         sender: CallSender,
     ) -> Result<()> {
         let short = Duration::from_millis(1);
+        let election_options = ElectionOptions::default().shutdown_grace(grace);
         let lead = |leader: LeaderGuard| sender.call(&leader, None);
         match self {
             Self::Jobs => {
@@ -147,11 +148,11 @@ impl Recipe {
                 job.run(shutdown, handler).await
             }
             Self::Latch => {
-                let latch = LeaderLatch::new(&zk, PATH, id).with_shutdown_grace(grace);
+                let latch = LeaderLatch::with_options(&zk, PATH, id, election_options);
                 latch.run(shutdown, lead).await
             }
             Self::Selector => {
-                let selector = LeaderSelector::new(&zk, PATH, id).with_shutdown_grace(grace);
+                let selector = LeaderSelector::with_options(&zk, PATH, id, election_options);
                 selector.run(shutdown, lead).await
             }
             Self::Partitions => {

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use tokio::time::Instant;
 use zk_client::SessionEnd;
 use zk_recipes::__private::Contender;
-use zk_recipes::election::{LeaderGuard, Leaders, Role, Roles};
+use zk_recipes::election::{ElectionOptions, LeaderGuard, Leaders, Role, Roles};
 use zk_recipes::lock::Participant;
 use zk_recipes::{
     LeaderLatch, LeaderSelector, LeaderView, LockOptions, LossPolicy, LossReason, Term,
@@ -65,6 +65,7 @@ async fn a_leader_keeps_its_znode_over_a_reconnect() {
     use_test_runtime();
     let (_server, [client]) = start_with_proxied_clients().await;
     let options = LockOptions::default().loss(LossPolicy::OnSuspend);
+    let options = ElectionOptions::default().lock(options);
     let mut roles = LeaderLatch::with_options(&client.zk, LOCK_DIR, "", options).roles();
     let before = wait_for_leadership(&mut roles).await;
     let creates = client.count_requests(OpCode::CREATE2);
@@ -301,7 +302,8 @@ async fn a_view_reports_every_change_of_leader_and_id() {
 #[tokio::test]
 async fn a_selector_runs_work_while_it_leads_and_again_after_a_loss() {
     let (server, [a, b]) = start_with_proxied_clients().await;
-    let selector = LeaderSelector::new(&a.zk, LOCK_DIR, "a").with_pause(Duration::from_millis(1));
+    let options = ElectionOptions::default().cooldown(Duration::from_millis(1));
+    let selector = LeaderSelector::with_options(&a.zk, LOCK_DIR, "a", options);
     let (sender, mut terms) = tokio::sync::mpsc::unbounded_channel();
     let running = tokio::spawn(async move {
         let (mut led, shutdown) = (0, zk_client::CancellationToken::new());

@@ -11,7 +11,7 @@ use zk_recipes::cache::Snapshot;
 use zk_recipes::config::ConfigOptions;
 use zk_recipes::cron::{CronOptions, CronRun};
 use zk_recipes::discovery::{ProviderOptions, Record, RecordType, RoundRobin};
-use zk_recipes::election::{LeaderGuard, Role};
+use zk_recipes::election::{ElectionOptions, LeaderGuard, Role};
 use zk_recipes::group::{Agent, FleetEvent, FleetOptions};
 use zk_recipes::job_queue::JobQueueOptions;
 use zk_recipes::queue::{QueueFormat, QueueOptions};
@@ -112,9 +112,8 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
     }),
     ("LeaderSelector", || {
         Holder::from_stream(|actor| {
-            let selector =
-                LeaderSelector::with_options(&actor.zk, &actor.path, "id", actor.options());
-            let selector = selector.with_pause(actor.duration_or(SECOND));
+            let options = election_options(actor).cooldown(actor.duration_or(SECOND));
+            let selector = LeaderSelector::with_options(&actor.zk, &actor.path, "id", options);
             let (sender, guards) = mpsc::unbounded();
             let lead = move |leader: LeaderGuard| {
                 sender
@@ -571,7 +570,11 @@ pub(super) fn multi_lock(actor: &Actor) -> MultiLock {
 }
 
 pub(super) fn latch(actor: &Actor) -> LeaderLatch {
-    LeaderLatch::with_options(&actor.zk, &actor.path, "id", actor.options())
+    LeaderLatch::with_options(&actor.zk, &actor.path, "id", election_options(actor))
+}
+
+fn election_options(actor: &Actor) -> ElectionOptions {
+    ElectionOptions::default().lock(actor.options())
 }
 
 pub(super) fn queue(actor: &Actor) -> Queue {

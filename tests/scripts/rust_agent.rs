@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use serde_json::Value;
 use tokio::sync::{Notify, mpsc};
 use zk_client::{BigEndian, Client, Parents, Raw};
+use zk_recipes::election::ElectionOptions;
 use zk_recipes::queue::{QueueFormat, QueueOptions};
 use zk_recipes::tasks::{PartitionerOptions, TimeLeaseOptions};
 use zk_recipes::value::{IdOptions, ValueOptions};
@@ -110,13 +111,14 @@ impl Agent {
                 self.hold(path, semaphore.acquire().await?)
             }
             "latch" => {
-                let latch = LeaderLatch::with_options(zk, path, &self.id, locks);
+                let options = ElectionOptions::default().lock(locks);
+                let latch = LeaderLatch::with_options(zk, path, &self.id, options);
                 self.hold(path, latch.campaign().await?)
             }
             "selector" => {
-                let (term, release) =
-                    wait_for_leadership(LeaderSelector::with_options(zk, path, &self.id, locks))
-                        .await?;
+                let options = ElectionOptions::default().lock(locks);
+                let selector = LeaderSelector::with_options(zk, path, &self.id, options);
+                let (term, release) = wait_for_leadership(selector).await?;
                 self.observe(path, &term);
                 release
             }

@@ -30,7 +30,7 @@ use zk_client::{Handle, Parents};
 use super::job_node::JobNode;
 use super::status::{CronStatus, DueAttempt};
 use super::{CronJob, CronRun, RunResult};
-use crate::election::{LeaderGuard, LeaderLatch};
+use crate::election::{ElectionOptions, LeaderGuard, LeaderLatch};
 use crate::error::{Error, LossReason, Result};
 use crate::fencing_token::FencingToken;
 use crate::guard::term::{EndTermOnDrop, LossPolicy, NodeTerm, Term};
@@ -88,6 +88,7 @@ where
 {
     let options = LockOptions::default().parents(Parents::Persistent);
     let directory = child_path(&job.path, CRON_ELECTION);
+    let options = ElectionOptions::default().lock(options);
     let latch = LeaderLatch::with_options(&job.zk, directory, &*job.host, options);
     let campaign = latch.campaign().boxed();
     let Some(guard) = shutdown.token.run_until_cancelled(campaign).await else {

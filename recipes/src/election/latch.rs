@@ -23,16 +23,15 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 use zk_client::{AsHandle, ErrorKind, IntoData, Outcome};
 
-use super::candidate::Candidate;
+use super::ElectionOptions;
+use super::candidacy::Candidacy;
 use crate::error::{Error, LossReason, Result};
 use crate::guard::guard;
 use crate::guard::lock_metrics::record_lock_times;
 use crate::guard::term::Term;
-use crate::job::{JobError, Shutdown};
+use crate::job::JobError;
 use crate::layout::LockKind;
 use crate::lock::lock_queue::{LockQueue, LockWaiter, Participant};
-use crate::lock::options::LockOptions;
-use crate::resource::Resource;
 use crate::support::attempts::{RetryExt, TaskBackoff, with_timeout};
 use crate::support::stale_reads::is_stale_method;
 
@@ -62,8 +61,7 @@ use crate::support::stale_reads::is_stale_method;
 /// [`campaign`](Self::campaign) and [`roles`](Self::roles) are the lower level.
 #[derive(Debug, Clone)]
 pub struct LeaderLatch {
-    lock_queue: LockQueue,
-    shutdown_grace: Duration,
+    candidacy: Candidacy,
 }
 
 /// The role of a candidate in an election.
@@ -80,30 +78,20 @@ impl LeaderLatch {
     /// Returns a candidate with an id. This sends no request.
     #[must_use]
     pub fn new(zk: &impl AsHandle, path: impl Into<String>, id: impl Into<String>) -> Self {
-        Self::with_options(zk, path, id, LockOptions::default())
+        Self::with_options(zk, path, id, ElectionOptions::default())
     }
 
-    /// Like [`new`](Self::new), with options. The id replaces [`LockOptions::data`].
+    /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(
         zk: &impl AsHandle,
         path: impl Into<String>,
         id: impl Into<String>,
-        options: LockOptions,
+        options: ElectionOptions,
     ) -> Self {
-        Self {
-            lock_queue: LockQueue::new(zk.as_handle(), path, options.data(id))
-                .for_resource(Resource::Leadership),
-            shutdown_grace: Duration::ZERO,
-        }
-    }
-
-    /// Sets how long the handler of [`run`](Self::run) may continue after a shutdown has begun. It
-    /// leads meanwhile. Default: zero, so the next candidate leads at once.
-    #[must_use]
-    pub const fn with_shutdown_grace(mut self, grace: Duration) -> Self {
-        self.shutdown_grace = grace;
-        self
+        let (path, id) = (path.into(), id.into());
+        let candidacy = Candidacy::new(zk.as_handle(), path, id, LockKind::Latch, options);
+        Self { candidacy }
     }
 
     /// Takes part in the election until the future `shutdown` completes, and runs `handler` each
@@ -118,8 +106,8 @@ impl LeaderLatch {
     /// | loses the leadership, or releases its guard | drops the handler, and campaigns again |
     ///
     /// After the shutdown has begun, the handler can await [`stopping`](Term::stopping), and gets
-    /// its [grace](Self::with_shutdown_grace). This call returns at most 3 s after that, even
-    /// without a connection. It waits longer only for a handler that blocks its thread.
+    /// its [grace](ElectionOptions::shutdown_grace). This call returns at most 3 s after that,
+    /// even without a connection. It waits longer only for a handler that blocks its thread.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for an invalid path. [`Error::Client`] if the client is closed.
@@ -135,13 +123,7 @@ impl LeaderLatch {
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        let candidate = Candidate {
-            lock_queue: &self.lock_queue,
-            kind: LockKind::Latch,
-            pause: Duration::ZERO,
-            shutdown: Shutdown::new(self.shutdown_grace),
-        };
-        candidate.run(shutdown, handler).await
+        self.candidacy.run(shutdown, handler).await
     }
 
     /// Waits until this candidate is the leader.
@@ -152,7 +134,8 @@ impl LeaderLatch {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn campaign(&self) -> Result<LeaderGuard> {
-        let acquired = record_lock_times("leader", self.lock_queue.acquire(LockKind::Latch));
+        let lock_queue = &self.candidacy.lock_queue;
+        let acquired = record_lock_times("leader", lock_queue.acquire(LockKind::Latch));
         acquired.await.map(LeaderGuard)
     }
 
@@ -165,7 +148,8 @@ impl LeaderLatch {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn try_campaign(&self) -> Result<Option<LeaderGuard>> {
-        let acquired = self.lock_queue.try_acquire(LockKind::Latch).await?;
+        let lock_queue = &self.candidacy.lock_queue;
+        let acquired = lock_queue.try_acquire(LockKind::Latch).await?;
         Ok(acquired.map(|acquired| LeaderGuard(acquired.start_hold_timer("leader"))))
     }
 
@@ -179,7 +163,7 @@ impl LeaderLatch {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn campaign_timeout(&self, timeout: Duration) -> Result<Option<LeaderGuard>> {
-        with_timeout(&self.lock_queue.zk, timeout, self.campaign()).await
+        with_timeout(&self.candidacy.lock_queue.zk, timeout, self.campaign()).await
     }
 
     /// Takes part in the election until the returned value is dropped. After a lost leadership, the
@@ -191,9 +175,10 @@ impl LeaderLatch {
     pub fn roles(&self) -> Roles {
         let (sender, mut status) = watch::channel(CandidateStatus::Follower);
         let release = Arc::new(Notify::new());
-        let lock_queue = self.lock_queue.clone();
+        let lock_queue = self.candidacy.lock_queue.clone();
         let released = Arc::clone(&release);
-        let task = self.lock_queue.zk.recipe_runtime().spawn(async move {
+        let runtime = self.candidacy.lock_queue.zk.recipe_runtime();
+        let task = runtime.spawn(async move {
             let mut backoff = TaskBackoff::new(&lock_queue.zk, &lock_queue.directory);
             loop {
                 let Err(error) = run_candidate(&lock_queue, &sender, &released).await;
@@ -230,10 +215,10 @@ impl LeaderLatch {
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn participants(&self) -> Result<Vec<Participant>> {
-        self.lock_queue.participants().await
+        self.candidacy.lock_queue.participants().await
     }
 
-    is_stale_method!(lock_queue.zk);
+    is_stale_method!(candidacy.lock_queue.zk);
 }
 
 /// The role that the task publishes.

@@ -1,21 +1,17 @@
 //! Leader election in which the leader does some work and then gives up the leadership.
 //!
-//! The candidates wait in a [`LockQueue`]. After its work, the leader deletes its znode and joins
-//! the queue at its end, so the leadership rotates. The znodes have the label of a mutex, because
-//! Curator's selector is a mutex.
-
-use std::time::Duration;
+//! The candidates wait in the queue of a lock. After its work, the leader deletes its znode and
+//! joins the queue at its end, so the leadership rotates. The znodes have the label of a mutex,
+//! because Curator's selector is a mutex.
 
 use zk_client::AsHandle;
 
-use super::LeaderGuard;
-use super::candidate::Candidate;
+use super::candidacy::Candidacy;
+use super::{ElectionOptions, LeaderGuard};
 use crate::error::Result;
-use crate::job::{JobError, Shutdown};
+use crate::job::JobError;
 use crate::layout::LockKind;
-use crate::lock::lock_queue::{LockQueue, Participant};
-use crate::lock::options::LockOptions;
-use crate::resource::Resource;
+use crate::lock::lock_queue::Participant;
 use crate::support::stale_reads::is_stale_method;
 
 /// Runs some work each time this client becomes the leader.
@@ -25,11 +21,11 @@ use crate::support::stale_reads::is_stale_method;
 /// instead.
 ///
 /// ```
-/// # use zk_recipes::*;
+/// # use zk_recipes::{election::*, *};
 /// # zk_testkit::run_example(async |zk, _| {
 /// # let shutdown = async {};
-/// let selector = LeaderSelector::new(&zk, "/election", "host-1");
-/// let selector = selector.with_pause(std::time::Duration::from_secs(60));
+/// let options = ElectionOptions::default().cooldown(std::time::Duration::from_secs(60));
+/// let selector = LeaderSelector::with_options(&zk, "/election", "host-1", options);
 /// selector.run(shutdown, async |leader| {
 ///     println!("leading with token {}", leader.token());
 ///     Ok(()) // The other candidates lead before this one leads again.
@@ -38,9 +34,7 @@ use crate::support::stale_reads::is_stale_method;
 /// ```
 #[derive(Debug, Clone)]
 pub struct LeaderSelector {
-    lock_queue: LockQueue,
-    pause: Duration,
-    shutdown_grace: Duration,
+    candidacy: Candidacy,
 }
 
 impl LeaderSelector {
@@ -48,39 +42,20 @@ impl LeaderSelector {
     /// [`run`](Self::run) returns an error.
     #[must_use]
     pub fn new(zk: &impl AsHandle, path: impl Into<String>, id: impl Into<String>) -> Self {
-        Self::with_options(zk, path, id, LockOptions::default())
+        Self::with_options(zk, path, id, ElectionOptions::default())
     }
 
-    /// Like [`new`](Self::new), with options. The id replaces [`LockOptions::data`].
+    /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(
         zk: &impl AsHandle,
         path: impl Into<String>,
         id: impl Into<String>,
-        options: LockOptions,
+        options: ElectionOptions,
     ) -> Self {
-        Self {
-            lock_queue: LockQueue::new(zk.as_handle(), path, options.data(id))
-                .for_resource(Resource::Leadership),
-            pause: Duration::ZERO,
-            shutdown_grace: Duration::ZERO,
-        }
-    }
-
-    /// Sets a pause between two terms of this client. During the pause, the client is not a
-    /// candidate.
-    #[must_use]
-    pub const fn with_pause(mut self, pause: Duration) -> Self {
-        self.pause = pause;
-        self
-    }
-
-    /// Sets how long the handler of [`run`](Self::run) may continue after a shutdown has begun. It
-    /// leads meanwhile. Default: zero, so the next candidate leads at once.
-    #[must_use]
-    pub const fn with_shutdown_grace(mut self, grace: Duration) -> Self {
-        self.shutdown_grace = grace;
-        self
+        let (path, id) = (path.into(), id.into());
+        let candidacy = Candidacy::new(zk.as_handle(), path, id, LockKind::Lock, options);
+        Self { candidacy }
     }
 
     /// Takes part in the election until the future `shutdown` completes, and runs `handler` each
@@ -99,13 +74,7 @@ impl LeaderSelector {
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        let candidate = Candidate {
-            lock_queue: &self.lock_queue,
-            kind: LockKind::Lock,
-            pause: self.pause,
-            shutdown: Shutdown::new(self.shutdown_grace),
-        };
-        candidate.run(shutdown, handler).await
+        self.candidacy.run(shutdown, handler).await
     }
 
     /// Returns all candidates in order. The first one leads. This reads the znode of each
@@ -114,8 +83,8 @@ impl LeaderSelector {
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn participants(&self) -> Result<Vec<Participant>> {
-        self.lock_queue.participants().await
+        self.candidacy.lock_queue.participants().await
     }
 
-    is_stale_method!(lock_queue.zk);
+    is_stale_method!(candidacy.lock_queue.zk);
 }

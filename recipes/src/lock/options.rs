@@ -1,4 +1,4 @@
-//! Options of locks and elections.
+//! Options of locks.
 
 use serde::{Deserialize, Serialize};
 use zk_client::{Acl, Handle, Parents};
@@ -6,7 +6,7 @@ use zk_client::{Acl, Handle, Parents};
 use crate::guard::term::LossPolicy;
 use crate::layout::Layout;
 
-/// Options of locks and elections. All clients of one lock must use the same layout.
+/// Options of locks. All clients of one lock must use the same layout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[must_use = "options do nothing until a recipe gets them"]

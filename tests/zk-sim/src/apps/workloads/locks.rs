@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
 
-use zk_recipes::election::LeaderGuard;
+use zk_recipes::election::{ElectionOptions, LeaderGuard};
 use zk_recipes::simulation::with_random_seed;
 use zk_recipes::tasks::TimeLeaseOptions;
 use zk_recipes::{
@@ -99,8 +99,9 @@ pub(super) async fn use_multi_lock(mut task: AppTask) {
 pub(super) async fn use_leader_selector(mut task: AppTask) {
     while task.wait_think_time().await {
         let grace = task.random.exponential_delay(task.think_time / 2);
-        let selector = LeaderSelector::new(&task.zk, SELECTOR_PATH, task.app.to_string())
-            .with_shutdown_grace(grace);
+        let options = ElectionOptions::default().shutdown_grace(grace);
+        let selector =
+            LeaderSelector::with_options(&task.zk, SELECTOR_PATH, task.app.to_string(), options);
         let (mut candidate, mut operator) = (task.fork(), task.fork());
         let shutdown =
             async move { while operator.wait_think_time().await && operator.random.chance(700) {} };

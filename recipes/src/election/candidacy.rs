@@ -13,8 +13,9 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::time::sleep;
 use tracing::{Span, info_span};
+use zk_client::Handle;
 
-use super::LeaderGuard;
+use super::{ElectionOptions, LeaderGuard};
 use crate::error::Result;
 use crate::guard::held_nodes::HeldNodes;
 use crate::guard::lock_metrics::record_lock_times;
@@ -24,18 +25,36 @@ use crate::job::{
 };
 use crate::layout::LockKind;
 use crate::lock::lock_queue::LockQueue;
+use crate::resource::Resource;
 use crate::support::attempts::TaskBackoff;
 use crate::support::clock::now;
 
-pub(super) struct Candidate<'a> {
-    pub(super) lock_queue: &'a LockQueue,
-    pub(super) kind: LockKind,
-    /// The least time between two terms.
-    pub(super) pause: Duration,
-    pub(super) shutdown: Shutdown,
+/// The znodes and the options with which one candidate takes part in an election.
+#[derive(Debug, Clone)]
+pub(super) struct Candidacy {
+    pub(super) lock_queue: LockQueue,
+    kind: LockKind,
+    cooldown: Duration,
+    shutdown_grace: Duration,
 }
 
-impl Candidate<'_> {
+impl Candidacy {
+    pub(super) fn new(
+        zk: &Handle,
+        path: String,
+        id: String,
+        kind: LockKind,
+        options: ElectionOptions,
+    ) -> Self {
+        let lock_queue = LockQueue::new(zk, path, options.lock.data(id));
+        Self {
+            lock_queue: lock_queue.for_resource(Resource::Leadership),
+            kind,
+            cooldown: options.cooldown,
+            shutdown_grace: options.shutdown_grace,
+        }
+    }
+
     /// Takes part in the election until `signal` completes, or until the client is closed.
     pub(super) async fn run<F>(
         &self,
@@ -45,17 +64,18 @@ impl Candidate<'_> {
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
+        let shutdown = Shutdown::new(self.shutdown_grace);
         let terms = async {
             let mut backoff = RestartBackoff::after_restarts(0);
             let mut pause = Duration::ZERO;
-            let token = &self.shutdown.token;
+            let token = &shutdown.token;
             while let Some(leader) = token
                 .run_until_cancelled(self.campaign(pause).boxed())
                 .await
             {
                 let started_at = now();
                 let handler = GuardedHandler::spawn(leader?, &mut handler);
-                let (end, held) = handler.wait_for_end(&self.shutdown).await;
+                let (end, held) = handler.wait_for_end(&shutdown).await;
                 pause = match end {
                     AttemptEnd::Failed(error) => {
                         let delay = error.advice.delay();
@@ -63,19 +83,19 @@ impl Candidate<'_> {
                     }
                     _ => Duration::ZERO,
                 };
-                pause = pause.max(self.pause);
+                pause = pause.max(self.cooldown);
                 release_after_handler(held).await;
             }
             Ok(())
         };
         let path = &self.lock_queue.directory;
-        self.shutdown.supervise(path, signal, terms).await
+        shutdown.supervise(path, signal, terms).await
     }
 
     /// Waits for `pause`, and then for the leadership. Fails only if no attempt can succeed.
     async fn campaign(&self, pause: Duration) -> Result<LeaderGuard> {
         sleep(pause).await;
-        let lock_queue = self.lock_queue;
+        let lock_queue = &self.lock_queue;
         let mut backoff = TaskBackoff::new(&lock_queue.zk, &lock_queue.directory);
         loop {
             match record_lock_times("leader", lock_queue.acquire(self.kind)).await {
