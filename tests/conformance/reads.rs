@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use zk_client::{Handle, State};
 use zk_recipes::job_queue::JobState;
 use zk_recipes::*;
 
@@ -17,18 +18,17 @@ pub(super) struct Reads {
     pub(super) is_stale: bool,
 }
 
-/// Calls methods of a recipe, and then its `is_stale`.
-macro_rules! reads {
-    ($recipe:expr, $($method:ident($($argument:expr)?)),+) => {{
-        let recipe = $recipe;
-        let results = [$(format!("{:?}", recipe.$method($($argument)?).await?)),+];
-        Reads { results: results.join(", "), is_stale: recipe.is_stale() }
-    }};
-}
-
 /// Returns `None` if the recipe has no such calls.
 pub(super) async fn call_reads(recipe_type: &str, actor: &Actor) -> Result<Option<Reads>> {
     let Actor { zk, path, .. } = actor;
+    // For a recipe without a local copy, the state of the client shows whether a read is stale.
+    macro_rules! reads {
+        ($recipe:expr, $($method:ident($($argument:expr)?)),+) => {{
+            let recipe = $recipe;
+            let results = [$(format!("{:?}", recipe.$method($($argument)?).await?)),+];
+            Reads { results: results.join(", "), is_stale: zk.state() != State::Connected }
+        }};
+    }
     let reads = match recipe_type {
         "Mutex" => reads!(mutex(actor), participants()),
         "RwLock" => reads!(rw_lock(actor), participants()),
@@ -42,11 +42,25 @@ pub(super) async fn call_reads(recipe_type: &str, actor: &Actor) -> Result<Optio
         "Queue" => reads!(queue(actor), len(), is_empty()),
         "PriorityQueue" => reads!(priority_queue(actor), len()),
         "DelayQueue" => reads!(DelayQueue::new(zk, path), len()),
-        "JobQueue" => read_jobs(&JobQueue::new(zk, path)).await?,
+        "JobQueue" => read_jobs(zk, path).await?,
         "AtomicValue" => reads!(AtomicValue::<u16>::new(zk, path), get()),
         "AtomicLong" => reads!(AtomicLong::new(zk, path), get()),
-        "SharedCount" => reads!(SharedCount::new(zk, path), get(), ready()),
-        "SharedValue" => reads!(SharedValue::<u16>::new(zk, path), get(), ready()),
+        "SharedCount" => {
+            let value = SharedCount::new(zk, path);
+            let reads = reads!(&value, get(), ready());
+            Reads {
+                is_stale: value.is_stale(),
+                ..reads
+            }
+        }
+        "SharedValue" => {
+            let value = SharedValue::<u16>::new(zk, path);
+            let reads = reads!(&value, get(), ready());
+            Reads {
+                is_stale: value.is_stale(),
+                ..reads
+            }
+        }
         "ConfigStore" => reads!(ConfigStore::<u16>::new(zk, path), get(), history()),
         "Group" => read_children(&Group::new(zk, path).members()).await?,
         "Fleet" => read_children(&Fleet::new(zk, path).agents()).await?,
@@ -57,7 +71,8 @@ pub(super) async fn call_reads(recipe_type: &str, actor: &Actor) -> Result<Optio
     Ok(Some(reads))
 }
 
-async fn read_jobs(jobs: &JobQueue<()>) -> Result<Reads> {
+async fn read_jobs(zk: &Handle, path: &str) -> Result<Reads> {
+    let jobs = JobQueue::<()>::new(zk, path);
     let mut stats = jobs.stats().await?;
     // A reader without a quorum uses its own clock.
     stats.oldest_ready_age = stats.oldest_ready_age.and(Some(Duration::ZERO));
@@ -65,7 +80,7 @@ async fn read_jobs(jobs: &JobQueue<()>) -> Result<Reads> {
     let running = jobs.list(JobState::Running, 10).await?;
     Ok(Reads {
         results: format!("{stats:?}, {ready:?}, {running:?}"),
-        is_stale: jobs.is_stale(),
+        is_stale: zk.state() != State::Connected,
     })
 }
 

@@ -15,7 +15,6 @@ use crate::layout::child_path;
 use crate::lock::lock_queue::wait_for_removal;
 use crate::support::attempts::{RetryExt, with_timeout};
 use crate::support::removal::delete_if_exists;
-use crate::support::stale_reads::is_stale_method;
 
 /// A barrier. All clients wait while its znode exists. It is compatible with Curator's
 /// `DistributedBarrier` and kazoo's `Barrier`.
@@ -95,8 +94,6 @@ impl Barrier {
     pub async fn is_set(&self) -> Result<bool> {
         Ok(self.zk.exists(&*self.path).await?.is_some())
     }
-
-    is_stale_method!(zk);
 
     /// Waits until there is no barrier.
     ///

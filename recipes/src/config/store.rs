@@ -24,7 +24,7 @@ use crate::layout::child_path;
 use crate::support::arguments::{check_path, check_share};
 use crate::support::attempts::RetryExt;
 use crate::support::clock::from_unix_ms;
-use crate::support::stale_reads::{is_stale_method, sync_unless_read_only};
+use crate::support::stale_reads::sync_unless_read_only;
 
 /// The number of revisions that the history keeps.
 const REVISIONS_MAX: usize = 100;
@@ -199,8 +199,6 @@ impl<T, C> ConfigStore<T, C> {
         let revision = RevisionId::from_stats(stat, staged.as_ref());
         Ok((self.decode_value(node)?, revision))
     }
-
-    is_stale_method!(zk);
 
     /// Reads the newest 100 published values, beginning with the oldest.
     ///

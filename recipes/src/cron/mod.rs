@@ -31,7 +31,7 @@ use crate::job::{JobError, SHUTDOWN_GRACE_DEFAULT, Shutdown};
 use crate::support::arguments::{check_duration, check_path, invalid_argument};
 use crate::support::attempts::RetryExt;
 use crate::support::options::options;
-use crate::support::stale_reads::{is_stale_method, sync_unless_read_only};
+use crate::support::stale_reads::sync_unless_read_only;
 
 options! {
     /// Options of a [`CronJob`]. The options of the elected instance hold.
@@ -192,6 +192,4 @@ impl CronJob {
             None => Ok(None),
         }
     }
-
-    is_stale_method!(zk);
 }

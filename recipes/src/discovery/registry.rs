@@ -37,7 +37,7 @@ use crate::support::arguments::{check_name, check_path};
 use crate::support::attempts::RetryExt;
 use crate::support::clock::{to_unix_ms, wall_clock_now};
 use crate::support::removal::delete_if_exists;
-use crate::support::stale_reads::{is_stale_method, sync_unless_read_only};
+use crate::support::stale_reads::sync_unless_read_only;
 
 /// The services below one path, in the format of Curator's service discovery and Spring Cloud
 /// ZooKeeper. `P` is the type of the payload of each instance.
@@ -258,8 +258,6 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
         }
         Ok(instances)
     }
-
-    is_stale_method!(zk);
 
     /// Follows the instances of a service and uses them one after the other. [`Provider::ready`]
     /// reports an invalid name or option.

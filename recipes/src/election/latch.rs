@@ -33,7 +33,6 @@ use crate::job::JobError;
 use crate::layout::LockKind;
 use crate::lock::lock_queue::{LockQueue, LockWaiter, Participant};
 use crate::support::attempts::{RetryExt, TaskBackoff, with_timeout};
-use crate::support::stale_reads::is_stale_method;
 
 /// A candidate in a leader election. Each candidate creates an ephemeral sequential znode in a
 /// directory, and the candidate with the oldest znode leads. The data of the znode is the
@@ -217,8 +216,6 @@ impl LeaderLatch {
     pub async fn participants(&self) -> Result<Vec<Participant>> {
         self.candidacy.lock_queue.participants().await
     }
-
-    is_stale_method!(candidacy.lock_queue.zk);
 }
 
 /// The role that the task publishes.

@@ -12,7 +12,6 @@ use crate::error::Result;
 use crate::job::JobError;
 use crate::layout::LockKind;
 use crate::lock::lock_queue::Participant;
-use crate::support::stale_reads::is_stale_method;
 
 /// Runs some work each time this client becomes the leader.
 ///
@@ -85,6 +84,4 @@ impl LeaderSelector {
     pub async fn participants(&self) -> Result<Vec<Participant>> {
         self.candidacy.lock_queue.participants().await
     }
-
-    is_stale_method!(candidacy.lock_queue.zk);
 }

@@ -11,7 +11,6 @@ use crate::error::Result;
 use crate::layout::{ContenderQueue, child_path};
 use crate::lock::lock_queue::{Participant, sort_contenders};
 use crate::support::attempts::{RetryExt, TaskBackoff, wait_for_event};
-use crate::support::stale_reads::is_stale_method;
 use crate::support::stream::named_stream;
 
 /// Shows which client leads or holds a lock. The view creates no znode.
@@ -57,8 +56,6 @@ impl LeaderView {
         let (leader, _watch) = self.read_leader().await?;
         Ok(leader)
     }
-
-    is_stale_method!(zk);
 
     /// Returns the current leader and all changes as a stream.
     pub fn leaders(&self) -> Leaders {

@@ -39,7 +39,6 @@ use crate::job::JobError;
 use crate::support::arguments::check_delay;
 use crate::support::attempts::RetryExt;
 use crate::support::clock::wall_clock_now;
-use crate::support::stale_reads::is_stale_method;
 use store::{JobStore, JobTarget};
 
 /// A queue of jobs with arguments of the type `T`. Any number of workers run them.
@@ -158,8 +157,6 @@ impl<T> JobQueue<T> {
     pub async fn list(&self, state: JobState, limit: usize) -> Result<Vec<JobRecord>> {
         self.store.list_jobs(state, limit).await
     }
-
-    is_stale_method!(store.zk);
 
     /// Makes the dead letter with this [name](JobRecord::name) ready again, with all its attempts.
     /// This happens exactly once, and ignores [`max_jobs`](JobQueueOptions::max_jobs). Returns

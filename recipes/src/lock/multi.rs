@@ -21,7 +21,6 @@ use crate::lock::lock_queue::{LockQueue, Participant};
 use crate::lock::options::LockOptions;
 use crate::support::arguments::invalid_argument;
 use crate::support::attempts::{while_connected, with_timeout};
-use crate::support::stale_reads::is_stale;
 
 /// Several [`Mutex`](crate::Mutex)es that a client holds together. The client takes them in the
 /// order of their paths. So clients that need some of the same locks cannot deadlock.
@@ -134,13 +133,6 @@ impl MultiLock {
     pub async fn participants(&self) -> Result<Vec<Participant>> {
         let locks = try_join_all(self.0.iter().map(LockQueue::participants)).await?;
         Ok(locks.concat())
-    }
-
-    /// Whether the result of a read may be outdated. See
-    /// [`Mutex::is_stale`](crate::Mutex::is_stale).
-    #[must_use]
-    pub fn is_stale(&self) -> bool {
-        self.0.iter().any(|lock_queue| is_stale(&lock_queue.zk))
     }
 
     /// Requests that the holders release the locks. See [`Mutex::revoke`](crate::Mutex::revoke).

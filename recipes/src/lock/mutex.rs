@@ -16,7 +16,6 @@ use crate::layout::LockKind;
 use crate::lock::lock_queue::{LockQueue, Participant};
 use crate::lock::options::LockOptions;
 use crate::support::attempts::with_timeout;
-use crate::support::stale_reads::is_stale_method;
 
 /// A fair lock. Each client creates an ephemeral sequential znode in a directory. The oldest znode
 /// holds the lock, and every other client watches the znode before its own.
@@ -105,8 +104,6 @@ impl Mutex {
     pub async fn participants(&self) -> Result<Vec<Participant>> {
         self.0.participants().await
     }
-
-    is_stale_method!(0.zk);
 
     /// Requests that the holder releases the lock. The holder notices this if it waits for
     /// [`Term::revoked`](crate::Term::revoked), or if it is a revocable `InterProcessMutex` of

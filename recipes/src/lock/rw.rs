@@ -19,7 +19,6 @@ use crate::layout::LockKind;
 use crate::lock::lock_queue::{LockQueue, Participant};
 use crate::lock::options::LockOptions;
 use crate::support::attempts::{while_connected, with_timeout};
-use crate::support::stale_reads::is_stale_method;
 
 /// A fair lock that either many readers or one writer can hold. Readers that arrive after a waiting
 /// writer wait behind it. Fencing tokens grow from writer to writer. Do not compare them with the
@@ -193,8 +192,6 @@ impl RwLock {
     pub async fn participants(&self) -> Result<Vec<Participant>> {
         self.0.participants().await
     }
-
-    is_stale_method!(0.zk);
 
     /// Requests that all holders release the lock. See [`Mutex::revoke`](crate::Mutex::revoke).
     ///

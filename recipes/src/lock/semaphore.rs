@@ -38,7 +38,6 @@ use crate::lock::options::LockOptions;
 use crate::resource::Resource;
 use crate::support::arguments::{check_path, invalid_argument};
 use crate::support::attempts::{RetryExt, wait_for_event, while_connected, with_timeout};
-use crate::support::stale_reads::is_stale_method;
 
 /// Where the number of permits of a [`Semaphore`] is defined.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -214,8 +213,6 @@ impl Semaphore {
         }));
         Ok(participants)
     }
-
-    is_stale_method!(queue.zk);
 
     /// Requests that all holders release their permits. See
     /// [`Mutex::revoke`](crate::Mutex::revoke).

@@ -21,7 +21,6 @@ use crate::error::Result;
 use crate::layout::Rank;
 use crate::support::arguments::check_delay;
 use crate::support::clock::{to_unix_ms, wall_clock_now};
-use crate::support::stale_reads::is_stale_method;
 
 /// Declares a queue with its constructors and its functions for consumers.
 macro_rules! queue {
@@ -92,8 +91,6 @@ macro_rules! queue {
             pub async fn is_empty(&self) -> Result<bool> {
                 Ok(self.len().await? == 0)
             }
-
-            is_stale_method!(state.zk);
 
             fn encode(&self, rank: Rank, item: impl IntoItem<T>) -> Result<(Rank, Bytes)> {
                 let item = item.encode_with(&*self.codec)?;

@@ -2,7 +2,7 @@
 //!
 //! Such a server has lost its quorum. It answers reads from its last state, and rejects writes and
 //! syncs. A client uses it only if the application prefers old data to no data. So a call that only
-//! reads omits its sync there, and its recipe reports that the result may be stale.
+//! reads omits its sync there. The state of the client shows that the result may be stale.
 //!
 //! A call that decides something by a read, such as the wait at a barrier, sends a plain sync. It
 //! waits until the ensemble has a quorum again.
@@ -38,17 +38,3 @@ async fn wait_for_read_only_server(zk: &Handle) {
 pub(crate) fn is_stale(zk: &Handle) -> bool {
     zk.state() != State::Connected || zk.session().end().is_some()
 }
-
-/// Declares `is_stale` for a recipe that reads by requests. The argument names its handle's field.
-macro_rules! is_stale_method {
-    ($($field:tt)+) => {
-        /// Whether the result of a read may be outdated, because the client has no connection or
-        /// uses a [read-only server](zk_client::ClientConfig::read_only). This describes the
-        /// present connection, so call it directly after the read.
-        #[must_use]
-        pub fn is_stale(&self) -> bool {
-            crate::support::stale_reads::is_stale(&self.$($field)+)
-        }
-    };
-}
-pub(crate) use is_stale_method;

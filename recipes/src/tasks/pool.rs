@@ -36,7 +36,6 @@ use crate::support::arguments::{check_name, check_path};
 use crate::support::attempts::RetryExt;
 use crate::support::options::options;
 use crate::support::removal::delete_unless_newer;
-use crate::support::stale_reads::is_stale_method;
 
 /// Number of tasks that [`TaskPool::status`] reads at the same time.
 const CONCURRENT_READS_MAX: usize = 32;
@@ -315,8 +314,6 @@ impl TaskPool {
         let tasks = tasks.try_collect::<Vec<_>>().await?;
         Ok(tasks.into_iter().flatten().collect())
     }
-
-    is_stale_method!(zk);
 
     async fn read_task_status(&self, name: &str) -> Result<Option<TaskStatus>> {
         let Some(task) = self.task(name).await? else {

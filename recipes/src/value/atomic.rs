@@ -16,7 +16,7 @@ use crate::error::Result;
 use crate::support::arguments::invalid_argument;
 use crate::support::attempts::RetryExt;
 use crate::support::options::options;
-use crate::support::stale_reads::{is_stale_method, sync_unless_read_only};
+use crate::support::stale_reads::sync_unless_read_only;
 
 /// A value that many clients change. Each change applies to the newest value, so no change is lost.
 /// Each change is applied exactly once, even if its reply is lost. A change writes only the fields
@@ -112,7 +112,7 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
     }
 
     /// Reads the newest value. Returns `None` if there is no value. On a read-only server, the
-    /// value may be [stale](Self::is_stale).
+    /// value may be [outdated](zk_client::State::ConnectedReadOnly).
     ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the data cannot be decoded as `T`.
@@ -122,8 +122,6 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
         let node = self.zk.get(&self.path).optional().await?;
         self.decode(node_data(node.as_ref()))
     }
-
-    is_stale_method!(zk);
 
     /// Replaces the value without checking the old value.
     ///
