@@ -19,14 +19,15 @@
 //! A round consists of the members whose znodes are older than "ready". A member that leaves waits
 //! only for these, because newer members wait for the next round.
 
+use std::ops::Deref;
 use std::time::Duration;
 
 use zk_client::__private::AclRule;
 use zk_client::{AsHandle, ErrorKind, Handle, OwnedNode, WatchEvent, Zxid};
 
 use crate::error::{Error, Result};
-use crate::guard::guard;
-use crate::guard::held_nodes::delete_owned_node;
+use crate::guard::held_nodes::{HeldNodes, delete_owned_node};
+use crate::guard::term::Term;
 use crate::layout::child_path;
 use crate::lock::lock_queue::{LockQueue, list_children, wait_for_removal};
 use crate::lock::options::LockOptions;
@@ -171,19 +172,29 @@ impl DoubleBarrier {
     }
 }
 
-guard! {
-    /// The membership in a round of a [`DoubleBarrier`]. Releasing it means leaving without waiting
-    /// for the others.
-    ///
-    /// ```
-    /// # use zk_recipes::*;
-    /// # zk_testkit::run_example(async |zk, _| {
-    /// let barrier = DoubleBarrier::new(&zk, "/computation", 1);
-    /// let entered = barrier.enter().await?;
-    /// entered.release().await?; // does not wait for the others
-    /// # Ok(()) });
-    /// ```
-    BarrierGuard(LockQueue)
+/// The membership in a round of a [`DoubleBarrier`]. It dereferences to a [`Term`].
+///
+/// [`leave`](Self::leave) waits for the other members. Dropping the guard leaves in the background
+/// without waiting for them, even if the connection is lost.
+///
+/// ```
+/// # use zk_recipes::*;
+/// # zk_testkit::run_example(async |zk, _| {
+/// let entered = DoubleBarrier::new(&zk, "/computation", 1).enter().await?;
+/// entered.run(async { println!("computing") }).await?;
+/// entered.leave().await?;
+/// # Ok(()) });
+/// ```
+#[derive(Debug)]
+#[must_use = "dropping the guard leaves the barrier"]
+pub struct BarrierGuard(HeldNodes, LockQueue);
+
+impl Deref for BarrierGuard {
+    type Target = Term;
+
+    fn deref(&self) -> &Term {
+        self.0.term()
+    }
 }
 
 impl BarrierGuard {

@@ -75,7 +75,7 @@ pub(super) async fn use_double_barrier(mut task: AppTask) {
         task.report(AppReport::Barrier(BarrierReport::Entered(czxid)));
         task.wait_think_time().await;
         if task.draw_mishap(200) {
-            task.release_or_drop(guard).await;
+            drop(guard);
         } else if task.allow_loss("leave", guard.leave().await).is_some() {
             task.report(AppReport::Barrier(BarrierReport::Left(czxid)));
         }
