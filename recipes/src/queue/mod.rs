@@ -70,8 +70,10 @@ options! {
         /// of each other can exceed it, if they count at the same time. Default: no limit.
         max_items(u32): Option<u32> = None;
         /// Sets how long a killed or paused producer can delay the others that wait for room. A
-        /// producer leaves their line after this time, and watches the items itself. Default: `2s`.
-        line_wait_max(Duration): Duration = Duration::from_secs(2), as "humantime_serde";
+        /// producer leaves their line after this time, and watches the items itself. Only tests
+        /// change it, so that they do not depend on the speed of the machine.
+        #[doc(hidden)]
+        line_wait_max(Duration): Duration = Duration::from_secs(2), with serde(skip);
     }
 }
 

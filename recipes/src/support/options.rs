@@ -3,7 +3,8 @@
 /// Declares a type with a default and a setter for each option. In
 /// `count(u32): Option<u32> = None`, the setter takes a `u32`. `as "humantime_serde"` names the
 /// serde module that reads and writes the option in a configuration file. A setter that takes
-/// `impl Into<T>` for an `Option<T>` needs `in Some`.
+/// `impl Into<T>` for an `Option<T>` needs `in Some`. `with serde(skip)` adds that attribute to
+/// the field.
 ///
 /// A visibility before the name applies to the fields.
 ///
@@ -16,7 +17,7 @@ macro_rules! options {
             $(
                 $(#[$option_doc:meta])*
                 $option:ident($taken:ty) $(in $wrapper:ident)?:
-                    $type:ty = $default:expr $(, as $serde:literal)?;
+                    $type:ty = $default:expr $(, as $serde:literal)? $(, with $attribute:meta)?;
             )*
         }
     ) => {
@@ -25,7 +26,7 @@ macro_rules! options {
         #[serde(default, deny_unknown_fields)]
         #[must_use = "options do nothing until a recipe gets them"]
         pub struct $name $(<$codec = $default_codec>)? {
-            $($(#[serde(with = $serde)])? $fields_vis $option: $type,)*
+            $($(#[serde(with = $serde)])? $(#[$attribute])? $fields_vis $option: $type,)*
             $(#[serde(skip)] codec: $codec,)?
         }
 
