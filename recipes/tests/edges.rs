@@ -217,8 +217,8 @@ async fn a_wait_survives_the_deletion_of_its_directory_before_any_request() {
                     "upgradable" => drop(RwLock::new(zk, &path).upgradable().await.unwrap()),
                     "barrier" => drop(DoubleBarrier::new(zk, &path, 1).enter().await.unwrap()),
                     _ => drop(
-                        TimeLease::new(zk, &path, "a")
-                            .try_acquire(HANG_TIMEOUT)
+                        TimeLease::new(zk, &path, "a", HANG_TIMEOUT)
+                            .try_acquire()
                             .await
                             .unwrap(),
                     ),

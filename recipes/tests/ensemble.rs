@@ -211,8 +211,8 @@ async fn shared_work_stays_with_its_worker_and_then_passes_on() -> Result<()> {
     let options = || TaskPoolOptions::default().settle(Duration::ZERO);
     let pool = |zk| TaskPool::with_options(zk, "/pool", options());
     let obtain_lease = async |zk, id| {
-        TimeLease::new(zk, "/lease", id)
-            .try_acquire(LONG_SESSION_TIMEOUT)
+        TimeLease::new(zk, "/lease", id, LONG_SESSION_TIMEOUT)
+            .try_acquire()
             .await
     };
     pool(&a).publish("task", &Task::new("")).await?;

@@ -34,7 +34,7 @@ async fn generic_code_releases_any_guard() {
     assert_eq!(queue.len().await.unwrap(), 1);
 
     let hour = Duration::from_secs(3600);
-    let obtain = async |id| TimeLease::new(&zk, "/lease", id).try_acquire(hour).await;
+    let obtain = async |id| TimeLease::new(&zk, "/lease", id, hour).try_acquire().await;
     release_guard(&zk, obtain("a").await.transpose().unwrap()).await;
     assert!(obtain("b").await.unwrap().is_some());
 }

@@ -437,8 +437,12 @@ async fn each_step_is_done_once_while_workers_fail() {
 }
 
 fn lease(zk: &Handle, id: &str) -> TimeLease {
+    lease_for(zk, id, HOUR)
+}
+
+fn lease_for(zk: &Handle, id: &str, duration: Duration) -> TimeLease {
     let options = TimeLeaseOptions::default().skew(Duration::ZERO);
-    TimeLease::with_options(zk, "/l", id, options)
+    TimeLease::with_options(zk, "/l", id, duration, options)
 }
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -448,33 +452,35 @@ async fn a_time_lease_belongs_to_one_client_until_its_end() {
     let server = start_server_on_real_clock().await;
     let ProxiedClient { zk, proxy: _proxy } = ProxiedClient::connect(&server).await;
     let (first, second) = (lease(&zk, "host-1"), lease(&zk, "host-2"));
-    let long = first.try_acquire(HOUR).await.unwrap().unwrap();
-    assert!(second.try_acquire(HOUR).await.unwrap().is_none());
+    let long = first.try_acquire().await.unwrap().unwrap();
+    assert!(second.try_acquire().await.unwrap().is_none());
     // The first guard is still valid, so a shorter renewal must not free the lease earlier.
     let record = zk.get(long.path()).await.unwrap().data;
-    let short = first.try_acquire(HOUR / 6).await.unwrap().unwrap();
+    let short = lease_for(&zk, "host-1", HOUR / 6);
+    let short = short.try_acquire().await.unwrap().unwrap();
     assert_eq!(zk.get(long.path()).await.unwrap().data, record);
     skip_time(HOUR / 6);
     assert_eq!(or_timeout(short.lost()).await.reason, LossReason::TimeOver);
-    assert!(long.is_held() && second.try_acquire(HOUR).await.unwrap().is_none());
-    first.acquire(HOUR).await.unwrap().release().await.unwrap();
+    assert!(long.is_held() && second.try_acquire().await.unwrap().is_none());
+    first.acquire().await.unwrap().release().await.unwrap();
     assert_eq!(or_timeout(long.lost()).await.reason, LossReason::Removed);
 
     // This lease ends before the reply. Its record ends with the next full second.
-    assert_term_lost(&first.try_acquire(Duration::from_nanos(1)).await);
-    let other = or_timeout(second.acquire(HOUR)).await.unwrap();
+    let shortest = lease_for(&zk, "host-1", Duration::from_nanos(1));
+    assert_term_lost(&shortest.try_acquire().await);
+    let other = or_timeout(second.acquire()).await.unwrap();
     assert!(other.token() > short.token());
     let late = short.fence(zk.txn()).create("/late", "");
     assert_eq!(late.await.unwrap_err().kind(), ErrorKind::BadVersion);
 
     // A client that restarts with the same id still has its lease.
     drop(other);
-    assert!(first.try_acquire(HOUR).await.unwrap().is_none());
-    let again = second.try_acquire(HOUR).await.unwrap().unwrap();
+    assert!(first.try_acquire().await.unwrap().is_none());
+    let again = second.try_acquire().await.unwrap().unwrap();
     let released = again.observe();
     again.release().await.unwrap();
     assert!(!released.is_held());
-    let last = first.try_acquire(HOUR).await.unwrap().unwrap();
+    let last = first.try_acquire().await.unwrap().unwrap();
     assert!(last.token() > released.token());
     let late = released.fence(zk.txn()).create("/late", "");
     assert_eq!(late.await.unwrap_err().kind(), ErrorKind::BadVersion);
@@ -483,41 +489,29 @@ async fn a_time_lease_belongs_to_one_client_until_its_end() {
 #[tokio::test]
 async fn a_time_lease_outlasts_the_session_of_its_holder() {
     let (server, [client]) = start_with_proxied_clients().await;
-    let held = lease(&client.zk, "host-1").try_acquire(HOUR).await.unwrap();
+    let held = lease(&client.zk, "host-1").try_acquire().await.unwrap();
     let held = held.unwrap();
     let session = client.expire_session(&server).await;
     next_session(&client.zk, &session).await;
     assert!(held.is_held());
     let zk = connect_to(&server).await;
-    assert!(
-        lease(&zk, "host-2")
-            .try_acquire(HOUR)
-            .await
-            .unwrap()
-            .is_none()
-    );
+    assert!(lease(&zk, "host-2").try_acquire().await.unwrap().is_none());
     or_timeout(held.release()).await.unwrap();
-    assert!(
-        lease(&zk, "host-2")
-            .try_acquire(HOUR)
-            .await
-            .unwrap()
-            .is_some()
-    );
+    assert!(lease(&zk, "host-2").try_acquire().await.unwrap().is_some());
 }
 
 #[zk_testkit::test(check_leaks)]
 async fn the_count_limits_the_holders_of_a_time_lease(zk: Client) {
     let options = TimeLeaseOptions::default().count(2);
-    let lease = |id: &str| TimeLease::with_options(&zk, "/l", id, options.clone());
-    let first = lease("host-1").try_acquire(HOUR).await.unwrap().unwrap();
-    let second = lease("host-2").try_acquire(HOUR).await.unwrap().unwrap();
-    assert!(lease("host-3").try_acquire(HOUR).await.unwrap().is_none());
+    let lease = |id: &str| TimeLease::with_options(&zk, "/l", id, HOUR, options.clone());
+    let first = lease("host-1").try_acquire().await.unwrap().unwrap();
+    let second = lease("host-2").try_acquire().await.unwrap().unwrap();
+    assert!(lease("host-3").try_acquire().await.unwrap().is_none());
     assert_eq!(first.path(), "/l/0/lease_holder");
     first.release().await.unwrap();
-    let renewed = lease("host-2").try_acquire(HOUR).await.unwrap().unwrap();
+    let renewed = lease("host-2").try_acquire().await.unwrap().unwrap();
     assert_eq!(renewed.path(), second.path());
-    assert!(lease("host-3").try_acquire(HOUR).await.unwrap().is_some());
+    assert!(lease("host-3").try_acquire().await.unwrap().is_some());
     zk.delete_all("/l").await.unwrap();
 }
 
@@ -727,7 +721,7 @@ async fn invalid_arguments_are_named_and_create_no_znode(zk: Client) {
         assert_invalid(TaskPool::new(&zk, name).status().await, "path");
     }
     for duration in [Duration::ZERO, Duration::MAX] {
-        assert_invalid(lease(&zk, "a").acquire(duration).await, "duration");
+        assert_invalid(lease_for(&zk, "a", duration).acquire().await, "duration");
     }
     assert_eq!(zk.exists("/c").await.unwrap(), None);
 }
@@ -862,7 +856,7 @@ async fn a_dropped_proposal_returns_after_a_growing_pause() {
 #[tokio::test]
 async fn a_time_lease_waits_for_no_lock_and_spares_the_record_of_another_client() {
     let (_server, zk) = start_with_client().await;
-    let first = lease(&zk, "a").acquire(HOUR).await.unwrap();
+    let first = lease(&zk, "a").acquire().await.unwrap();
     let record = r#"{"version": 1, "holder": "b", "end": "9999-01-01T00:00:00", "z": 1}"#;
     zk.txn()
         .delete(first.path())
@@ -877,14 +871,14 @@ async fn a_time_lease_waits_for_no_lock_and_spares_the_record_of_another_client(
         .lock()
         .await
         .unwrap();
-    let renewed = or_timeout(lease(&zk, "b").try_acquire(HOUR)).await.unwrap();
+    let renewed = or_timeout(lease(&zk, "b").try_acquire()).await.unwrap();
     renewed.unwrap().release().await.unwrap();
     assert_eq!(
         zk.get("/l/lease_holder").await.unwrap().data,
         record.replace("9999", "1970")
     );
     assert!(
-        or_timeout(lease(&zk, "a").try_acquire(HOUR))
+        or_timeout(lease(&zk, "a").try_acquire())
             .await
             .unwrap()
             .is_none()

@@ -188,8 +188,8 @@ fn guards_end_while_the_log_blocks() {
     let guard = Mutex::new(&zk, LOCK_DIR).lock().wait().unwrap();
     let mut roles = LeaderLatch::new(&zk, "/election", "a").roles();
     while !matches!(roles.next().wait(), Some(Ok(Role::Leader(_)))) {}
-    let lease = TimeLease::new(&lasting, "/lease", "a");
-    let lease = lease.try_acquire(TIMEOUT).wait().unwrap().unwrap();
+    let lease = TimeLease::new(&lasting, "/lease", "a", TIMEOUT);
+    let lease = lease.try_acquire().wait().unwrap().unwrap();
     let queue = Queue::with_options(&lasting, "/q", QueueOptions::default().timeout(TIMEOUT));
     queue.put("job").wait().unwrap();
     let job = queue.deliveries().next().wait().unwrap().unwrap();

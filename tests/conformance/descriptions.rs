@@ -460,13 +460,8 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
         .with_json_edits()
     }),
     ("TimeLease", || {
-        Holder::new(async |actor: Actor| Ok(lease(&actor).acquire(long_time(&actor)).await?.into()))
-            .with_try(async |actor: Actor| {
-                Ok(lease(&actor)
-                    .try_acquire(long_time(&actor))
-                    .await?
-                    .is_some())
-            })
+        Holder::new(async |actor: Actor| Ok(lease(&actor).acquire().await?.into()))
+            .with_try(async |actor: Actor| Ok(lease(&actor).try_acquire().await?.is_some()))
             .with_fixed_end()
     }),
     ("TwoPhaseCommit", || Box::new(CommitRound::default())),
@@ -736,7 +731,7 @@ async fn publish_jobs(actor: &Actor, standby: Standby) -> Result<()> {
 
 /// The id of a holder is data, so any text is valid.
 fn lease(actor: &Actor) -> TimeLease {
-    TimeLease::new(&actor.zk, &actor.path, &actor.name.value)
+    TimeLease::new(&actor.zk, &actor.path, &actor.name.value, long_time(actor))
 }
 
 fn commit(actor: &Actor) -> TwoPhaseCommit {

@@ -154,7 +154,7 @@ async fn call_shared_work(zk: &Client) -> Result<()> {
     let options = PartitionerOptions::default().settle(Duration::ZERO);
     let mut partitions = Partitioner::with_options(zk, "/items", ["x"], options).join("a");
     drop(partitions.next().await.transpose()?);
-    drop(TimeLease::new(zk, "/lease", "a").acquire(HOUR).await?);
+    drop(TimeLease::new(zk, "/lease", "a", HOUR).acquire().await?);
 
     let commit = TwoPhaseCommit::new(zk, "/commit");
     let mut proposals = commit.join("site");

@@ -192,14 +192,14 @@ impl Agent {
                     .await?
             }
             "lease" => {
-                _ = TimeLease::new(zk, path, &self.id)
-                    .try_acquire(LEASE_TIME)
+                _ = TimeLease::new(zk, path, &self.id, LEASE_TIME)
+                    .try_acquire()
                     .await?
             }
             "multi-lease" => {
                 let options = TimeLeaseOptions::default().count(2);
-                let lease = TimeLease::with_options(zk, path, &self.id, options);
-                lease.try_acquire(LEASE_TIME).await?;
+                let lease = TimeLease::with_options(zk, path, &self.id, LEASE_TIME, options);
+                lease.try_acquire().await?;
             }
             "ids" => {
                 let options = IdOptions::default().block(16);

@@ -79,8 +79,8 @@ options! {
 /// ```
 /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
 /// # zk_testkit::run_example(async |zk, _| {
-/// let lease = TimeLease::new(&zk, "/leases/device", "host-1");
-/// if let Some(lease) = lease.try_acquire(Duration::from_secs(3600)).await? {
+/// let lease = TimeLease::new(&zk, "/leases/device", "host-1", Duration::from_secs(3600));
+/// if let Some(lease) = lease.try_acquire().await? {
 ///     lease.run(async { /* use the device */ }).await?;
 /// }
 /// # Ok(()) });
@@ -90,6 +90,7 @@ pub struct TimeLease {
     zk: Handle,
     path: String,
     id: String,
+    duration: Duration,
     options: TimeLeaseOptions,
 }
 
@@ -133,11 +134,17 @@ impl LeaseRecord {
 }
 
 impl TimeLease {
-    /// Returns the lease at `path` for the client `id`. A client that restarts with the same id
-    /// still has its lease. So two clients must not use the same id. This sends no request.
+    /// Returns the lease at `path` for the client `id`. Each acquisition or renewal reserves the
+    /// lease for `duration`. A client that restarts with the same id still has its lease. So two
+    /// clients must not use the same id. This sends no request.
     #[must_use]
-    pub fn new(zk: &impl AsHandle, path: impl Into<String>, id: impl Into<String>) -> Self {
-        Self::with_options(zk, path, id, TimeLeaseOptions::default())
+    pub fn new(
+        zk: &impl AsHandle,
+        path: impl Into<String>,
+        id: impl Into<String>,
+        duration: Duration,
+    ) -> Self {
+        Self::with_options(zk, path, id, duration, TimeLeaseOptions::default())
     }
 
     /// Like [`new`](Self::new), with options.
@@ -146,6 +153,7 @@ impl TimeLease {
         zk: &impl AsHandle,
         path: impl Into<String>,
         id: impl Into<String>,
+        duration: Duration,
         options: TimeLeaseOptions,
     ) -> Self {
         let path = path.into();
@@ -153,11 +161,12 @@ impl TimeLease {
             zk: zk.as_handle().for_recipe(&path, AclRule::Directory),
             path,
             id: id.into(),
+            duration,
             options,
         }
     }
 
-    /// Acquires or renews the lease for `duration` from now on. Returns `None` if other clients
+    /// Acquires or renews the lease for its duration from now on. Returns `None` if other clients
     /// have the lease or are just taking it. An earlier guard of this client keeps its own end, so
     /// a renewal never frees the lease earlier.
     ///
@@ -169,10 +178,10 @@ impl TimeLease {
     /// # Cancel safety
     /// If you drop the future or the connection is lost, this client may have the lease. Call this
     /// again to find out.
-    pub async fn try_acquire(&self, duration: Duration) -> Result<Option<TimeLeaseGuard>> {
-        check_duration("duration", duration)?;
+    pub async fn try_acquire(&self) -> Result<Option<TimeLeaseGuard>> {
+        check_duration("duration", self.duration)?;
         let directories = self.checked_directories()?;
-        let attempt = |session| self.acquire_any(session, &directories, duration);
+        let attempt = |session| self.acquire_any(session, &directories);
         while_connected(&self.zk, in_session(&self.zk, attempt)).await
     }
 
@@ -183,9 +192,9 @@ impl TimeLease {
     ///
     /// # Cancel safety
     /// If you drop the future, this client may have the lease.
-    pub async fn acquire(&self, duration: Duration) -> Result<TimeLeaseGuard> {
+    pub async fn acquire(&self) -> Result<TimeLeaseGuard> {
         loop {
-            match self.try_acquire(duration).await {
+            match self.try_acquire().await {
                 Ok(Some(guard)) => return Ok(guard),
                 Err(error) if !error.is_transient() => return Err(error),
                 _ => tokio::time::sleep(ATTEMPT_INTERVAL).await,
@@ -212,7 +221,6 @@ impl TimeLease {
         &self,
         zk: SessionRef,
         directories: &[String],
-        duration: Duration,
     ) -> Result<Option<TimeLeaseGuard>> {
         zk.sync(&self.path).await?;
         let mut reads = Vec::new();
@@ -239,7 +247,7 @@ impl TimeLease {
         // The client's own lease comes first, so that it never gets a second one.
         free.sort_by_key(|(end, _)| Reverse(*end));
         for (end, directory) in free {
-            let guard = self.acquire_one(&zk, directory, end, duration).await?;
+            let guard = self.acquire_one(&zk, directory, end).await?;
             if let Some(guard) = guard {
                 return match guard.loss() {
                     Some(lost) => Err(Error::after_write(lost)),
@@ -266,12 +274,11 @@ impl TimeLease {
         zk: &SessionRef,
         directory: &str,
         reserved_until: SystemTime,
-        duration: Duration,
     ) -> Result<Option<TimeLeaseGuard>> {
         let path = child_path(directory, LEASE_HOLDER);
         let is_reserved = || wall_clock_now() + self.options.skew < reserved_until;
         if is_reserved() {
-            let renew = || self.try_write_record(zk, &path, None, duration);
+            let renew = || self.try_write_record(zk, &path, None);
             let guard = repeat(zk, renew).await?;
             // After the old end, kazoo may have read the old record and may overwrite the new one.
             if guard.is_some() && is_reserved() {
@@ -285,7 +292,7 @@ impl TimeLease {
         let Some(lock) = lock else {
             return Ok(None);
         };
-        let write = || self.try_write_record(zk, &path, Some(lock.term()), duration);
+        let write = || self.try_write_record(zk, &path, Some(lock.term()));
         let written = repeat(zk, write).await;
         lock.release().await?;
         written
@@ -298,7 +305,6 @@ impl TimeLease {
         zk: &SessionRef,
         path: &str,
         lock: Option<&Term>,
-        duration: Duration,
     ) -> Result<Attempt<Option<TimeLeaseGuard>>> {
         let old = zk.get(path).optional().await?;
         let reserved_until = match self.reserved_until(old.as_ref())? {
@@ -306,7 +312,7 @@ impl TimeLease {
             _ => return Ok(Attempt::Done(None)),
         };
 
-        let end = FixedDeadline::after(duration);
+        let end = FixedDeadline::after(self.duration);
         let end_for_others = end.time_of_day() + self.options.skew;
         let record = LeaseRecord::new(&self.id, end_for_others);
         let json = match &old {
@@ -395,8 +401,8 @@ impl TimeLease {
 /// ```
 /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
 /// # zk_testkit::run_example(async |zk, _| {
-/// let lease = TimeLease::new(&zk, "/leases/cleanup", "host-1");
-/// let guard: TimeLeaseGuard = lease.try_acquire(Duration::from_secs(3600)).await?.unwrap();
+/// let lease = TimeLease::new(&zk, "/leases/cleanup", "host-1", Duration::from_secs(3600));
+/// let guard: TimeLeaseGuard = lease.try_acquire().await?.unwrap();
 /// guard.commit(zk.txn().create("/cleaned", "")).await?;
 /// guard.release().await?; // other clients can acquire the lease
 /// # Ok(()) });

@@ -121,10 +121,10 @@ async fn hold_each_guard<G: Deref<Target = Term>>(
 
 async fn hold_time_lease(zk: &Client, id: &str) -> Result<()> {
     let options = TimeLeaseOptions::default().skew(Duration::from_millis(100));
-    let lease = TimeLease::with_options(zk, "/lease", id, options);
+    let lease = TimeLease::with_options(zk, "/lease", id, EXPIRY_TIMEOUT, options);
     let mut holding = JoinSet::new();
     loop {
-        match lease.try_acquire(EXPIRY_TIMEOUT).await {
+        match lease.try_acquire().await {
             Ok(Some(guard)) => {
                 // The work continues while a renewal waits for the servers.
                 holding.shutdown().await;

@@ -124,10 +124,11 @@ async fn lead(mut task: AppTask, leader: LeaderGuard) -> Result<(), JobError> {
 
 pub(super) async fn use_time_lease(mut task: AppTask) {
     let options = TimeLeaseOptions::default().skew(CLOCK_SKEW_MAX);
-    let lease = TimeLease::with_options(&task.zk, LEASE_PATH, task.app.to_string(), options);
     while task.wait_think_time().await {
         let duration = Duration::from_millis(task.random.log_uniform(100, 3_000));
-        if let Some(Some(guard)) = task.allow_loss("lease", lease.try_acquire(duration).await) {
+        let id = task.app.to_string();
+        let lease = TimeLease::with_options(&task.zk, LEASE_PATH, id, duration, options.clone());
+        if let Some(Some(guard)) = task.allow_loss("lease", lease.try_acquire().await) {
             task.hold_and_release(HeldResource::exclusive(LEASE_PATH, guard.token()), guard)
                 .await;
         }
