@@ -123,10 +123,9 @@ async fn make_due(zk: &Client) {
 }
 
 async fn wait_for_status(zk: &Client, is_met: impl Fn(&CronStatus) -> bool) -> CronStatus {
-    let job = rare_job(zk);
     or_timeout(async {
         loop {
-            if let Some(status) = job.status().await.unwrap().filter(&is_met) {
+            if let Some(status) = CronStatus::read(zk, PATH).await.unwrap().filter(&is_met) {
                 return status;
             }
         }
@@ -160,9 +159,9 @@ async fn start_and_stop(server: &TestServer, fleet: &Fleet) {
 async fn the_first_start_waits_and_a_restart_does_not_repeat_the_job() {
     let (server, zk) = start_with_client().await;
     let mut fleet = Fleet::new(CronOptions::default());
-    assert_eq!(rare_job(&zk).status().await, Ok(None));
+    assert_eq!(CronStatus::read(&zk, PATH).await, Ok(None));
     start_and_stop(&server, &fleet).await;
-    let status = rare_job(&zk).status().await.unwrap().unwrap();
+    let status = CronStatus::read(&zk, PATH).await.unwrap().unwrap();
     assert_eq!(status.next_time, Some(SystemTime::UNIX_EPOCH + LONG_PERIOD));
     assert_eq!(status.last_run, None);
 
@@ -194,7 +193,7 @@ async fn instances_that_restart_run_each_time_once() {
     for round in 0..12 {
         let attempt = fleet.next().await;
         let (host, time) = (attempt.host, attempt.run.scheduled_at());
-        let status = rare_job(&zk).status().await.unwrap().unwrap();
+        let status = CronStatus::read(&zk, PATH).await.unwrap().unwrap();
         assert_eq!(status.next_time, Some(time + SHORT_PERIOD));
         assert!(previous.replace(time) < Some(time) && time <= SystemTime::now());
         assert_eq!(attempt.run.attempt(), 1);
@@ -487,7 +486,7 @@ async fn the_schedule_of_the_elected_instance_holds_from_its_election_on() {
     let changed_at = SystemTime::now();
     old.stop().await;
     assert!(fleet.next().await.run.scheduled_at() > changed_at);
-    let status = rare_job(&a.zk).status().await.unwrap().unwrap();
+    let status = CronStatus::read(&a.zk, PATH).await.unwrap().unwrap();
     assert_eq!(status.schedule, "every 30ms");
 }
 
@@ -503,8 +502,9 @@ async fn a_thousand_idle_jobs_send_no_writes() {
         let run = |job| CronJob::run(job, pending::<()>(), |_| pending());
         join_all(Vec::from_iter(running.iter().map(run))).await;
     }));
-    for job in jobs.iter() {
-        or_timeout(async { while job.status().await.unwrap().is_none() {} }).await;
+    for number in 0..jobs.len() {
+        let path = format!("/jobs/{number}");
+        or_timeout(async { while CronStatus::read(&zk, &path).await.unwrap().is_none() {} }).await;
     }
 
     let before = observer.create("/before", "").await.unwrap().stat().czxid;
@@ -520,7 +520,8 @@ async fn other_data_at_the_path_stays() {
     let (_server, [client]) = start_with_proxied_clients().await;
     client.zk.create(PATH, r#"{"rate": 1}"#).await.unwrap();
     let job = rare_job(&client.zk);
-    assert!(matches!(job.status().await, Err(Error::Codec(_))));
+    let status = CronStatus::read(&client.zk, PATH).await;
+    assert!(matches!(status, Err(Error::Codec(_))));
     let log = record_warnings(async {
         tokio::select! {
             result = job.run(pending::<()>(), |_| pending()) => panic!("{result:?}"),

@@ -521,7 +521,7 @@ fn require_guard(guard: Option<impl Into<ResourceGuard>>) -> Result<ResourceGuar
 }
 
 /// The server's clock is real, so a time of this schedule is always due. The runs do not end.
-pub(super) fn cron_job(actor: &Actor) -> CronJob {
+fn cron_job(actor: &Actor) -> CronJob {
     let schedule = Schedule::every(Duration::from_millis(1)).unwrap();
     let options = CronOptions::default().backoff(actor.duration_or(SECOND));
     let options = options.shutdown_grace(actor.duration_or(SECOND));

@@ -8,7 +8,7 @@ use zk_recipes::job_queue::JobState;
 use zk_recipes::*;
 
 use super::descriptions::{
-    cron_job, latch, multi_lock, mutex, pool, priority_queue, queue, registry, rw_lock, semaphore,
+    latch, multi_lock, mutex, pool, priority_queue, queue, registry, rw_lock, semaphore,
 };
 use super::recipe::Actor;
 
@@ -37,7 +37,10 @@ pub(super) async fn call_reads(recipe_type: &str, actor: &Actor) -> Result<Optio
         "LeaderLatch" => reads!(latch(actor), participants()),
         "LeaderSelector" => reads!(LeaderSelector::new(zk, path, "id"), participants()),
         "LeaderView" => reads!(LeaderView::new(zk, path), get()),
-        "CronJob" => reads!(cron_job(actor), status()),
+        "CronJob" => Reads {
+            results: format!("{:?}", cron::CronStatus::read(zk, path).await?),
+            is_stale: zk.state() != State::Connected,
+        },
         "Barrier" => reads!(Barrier::new(zk, actor.child("barrier")), is_set()),
         "Queue" => reads!(queue(actor), len(), is_empty()),
         "PriorityQueue" => reads!(priority_queue(actor), len()),

@@ -238,7 +238,8 @@ fn a_gauge_shows_when_a_scheduled_job_has_last_succeeded() {
             std::future::ready(Ok(()))
         });
         run_once.await.unwrap();
-        job.status().await.unwrap().unwrap().last_success.unwrap()
+        let status = zk_recipes::cron::CronStatus::read(&zk, "/job").await;
+        status.unwrap().unwrap().last_success.unwrap()
     };
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let success = with_local_recorder(&seen, || runtime.block_on(script));

@@ -174,21 +174,24 @@ impl CronJob {
         let work = scheduler::run(self, &shutdown, handler);
         shutdown.supervise(&self.path, signal, work).await
     }
+}
 
-    /// Reads the schedule that holds, the next time and the last run. Returns `None` before the
-    /// first instance was elected.
+impl CronStatus {
+    /// Reads the status of the [`CronJob`] at `path`: its schedule, its next time and its last run.
+    /// Returns `None` before the job's first instance was elected.
     ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the znode contains something else.
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for an invalid path.
     /// [`Error::Client`](crate::Error::Client) if the read fails.
     ///
     /// # Cancel safety
     /// Yes.
-    pub async fn status(&self) -> Result<Option<CronStatus>> {
-        let zk = self.zk.retrying();
-        sync_unless_read_only(&zk, &self.path).await?;
-        match zk.get(&*self.path).optional().await? {
-            Some(node) => job_node::decode_status(&self.path, &node.data),
+    pub async fn read(zk: &impl AsHandle, path: &str) -> Result<Option<Self>> {
+        let zk = zk.as_handle().retrying();
+        sync_unless_read_only(&zk, path).await?;
+        match zk.get(path).optional().await? {
+            Some(node) => job_node::decode_status(path, &node.data),
             None => Ok(None),
         }
     }

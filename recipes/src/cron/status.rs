@@ -17,8 +17,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// Limits the size of the znode.
 const ERROR_CHARS_MAX: usize = 500;
 
-/// The state of a [`CronJob`](crate::CronJob). Its znode contains this as JSON. All times are those
-/// of the ensemble's clock.
+/// The state of a [`CronJob`](crate::CronJob). Its znode contains this as JSON, and
+/// [`read`](Self::read) returns it. All times are those of the ensemble's clock.
 ///
 /// ```
 /// # use zk_recipes::cron::{CronStatus, RunResult};
