@@ -122,7 +122,7 @@ pub use guard::term::{LossPolicy, Term};
 pub use guard::{AnyGuard, Guard};
 pub use job::JobError;
 pub use job_queue::{Job, JobQueue};
-pub use layout::{Layout, escape_name};
+pub use layout::{Layout, escape_name, unescape_name};
 pub use lock::options::LockOptions;
 pub use lock::{MultiLock, Mutex, RwLock, Semaphore};
 pub use queue::{DelayQueue, PriorityQueue, Queue};

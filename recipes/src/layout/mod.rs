@@ -16,7 +16,7 @@ pub use instance::{ServiceInstance, ServiceType, UriPart, UriSpec};
 pub use item::{ItemKey, QueueFormat, Rank};
 pub use job::JobDirectory;
 pub(crate) use job::{READY_JOB_PREFIX, parse_job_time, timed_job_name};
-pub use name::escape_name;
+pub use name::{escape_name, unescape_name};
 
 /// Precedes the label of a client that waits for several permits of a semaphore.
 pub(crate) const MANY_PERMITS_PREFIX: &str = "many-";

@@ -11,7 +11,7 @@ use super::is_reserved_name;
 /// Different keys get different names, and an ordinary key stays as it is. The function
 /// percent-encodes the UTF-8 bytes of `%`, of `/`, and of the characters that ZooKeeper forbids,
 /// such as emojis. It also encodes the first dot of `.`, `..` and `.zk-*`. The empty key becomes
-/// `%`. All versions of this crate return the same name.
+/// `%`. All versions of this crate return the same name. [`unescape_name`] is the inverse.
 ///
 /// ```
 /// use zk_recipes::escape_name;
@@ -22,7 +22,7 @@ use super::is_reserved_name;
 #[must_use]
 pub fn escape_name(key: &str) -> String {
     if key.is_empty() {
-        return "%".to_owned();
+        return EMPTY_KEY_NAME.to_owned();
     }
     let is_special_name = matches!(key, "." | "..") || is_reserved_name(key);
     let mut name = String::with_capacity(key.len());
@@ -39,6 +39,33 @@ pub fn escape_name(key: &str) -> String {
     name
 }
 
+/// Returns the key from which [`escape_name`] has made the name of a znode. Returns `None` if no
+/// key has this name, as for a znode that another program has created.
+///
+/// ```
+/// use zk_recipes::unescape_name;
+/// assert_eq!(unescape_name("7%2Flock-1").as_deref(), Some("7/lock-1"));
+/// assert_eq!(unescape_name("100%"), None);
+/// ```
+#[must_use]
+pub fn unescape_name(name: &str) -> Option<String> {
+    if name == EMPTY_KEY_NAME {
+        return Some(String::new());
+    }
+    let mut parts = name.split('%');
+    let mut bytes = Vec::from(parts.next()?);
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    let key = String::from_utf8(bytes).ok()?;
+    // Without this check, `A` and `%41` would be two znodes for one key.
+    (escape_name(&key) == name).then_some(key)
+}
+
+const EMPTY_KEY_NAME: &str = "%";
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
@@ -46,15 +73,13 @@ mod tests {
     use super::*;
     use crate::support::arguments::check_name;
 
-    fn unescape_name(name: &str) -> String {
-        let mut parts = name.strip_suffix('%').unwrap_or(name).split('%');
-        let mut bytes = Vec::from(parts.next().unwrap());
-        for part in parts {
-            let (digits, rest) = part.split_at(2);
-            bytes.push(u8::from_str_radix(digits, 16).unwrap());
-            bytes.extend(rest.bytes());
+    #[test]
+    fn a_name_that_no_key_has_is_refused() {
+        for name in [
+            "", "a%", "%2", "%zz", "%+1", "%2f", "%41", "%FF", "%é", "a/b", "..",
+        ] {
+            assert_eq!(unescape_name(name), None, "{name}");
         }
-        String::from_utf8(bytes).unwrap()
     }
 
     #[test]
@@ -80,7 +105,7 @@ mod tests {
             for key in [format!("{start}{key}"), start] {
                 let name = escape_name(&key);
                 prop_assert!(check_name("key", &name).is_ok(), "{name:?}");
-                prop_assert_eq!(unescape_name(&name), key);
+                prop_assert_eq!(unescape_name(&name), Some(key));
             }
         }
     }
