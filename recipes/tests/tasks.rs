@@ -532,7 +532,7 @@ async fn a_change_is_committed_if_all_sites_vote_for_it() {
     for (vote_of_b, decision) in [(true, Decision::Commit), (false, Decision::Abort)] {
         let answer = async {
             let (a, b) = (next_proposal(&mut a).await, next_proposal(&mut b).await);
-            assert_eq!((a.data(), a.id()), ("x", b.id()));
+            assert_eq!((&a.data()[..], a.id()), (&b"x"[..], b.id()));
             let vote_later = async {
                 wait_for_vote(&zk, b.id(), "a").await;
                 or_timeout(b.vote(vote_of_b)).await

@@ -452,8 +452,7 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
             async |actor: Actor, _| Ok(pool(&actor).pause(actor.name()).await.map(drop)?),
             async |actor: Actor| {
                 let task = pool(&actor).status().await?.pop().map(|status| status.task);
-                Ok(task
-                    .and_then(|task| Some(parse(task.data.as_bytes())? + u16::from(task.paused))))
+                Ok(task.and_then(|task| Some(parse(&task.data)? + u16::from(task.paused))))
             },
         )
         .with_removal(async |actor: Actor| Ok(pool(&actor).remove(actor.name()).await?))
@@ -468,7 +467,7 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
     ("TwoPhaseCommit site", || {
         Holder::from_stream(|actor| {
             commit(actor).join("site").map_ok(|proposal| ResourceGuard {
-                resource: proposal.data().to_owned(),
+                resource: String::from_utf8_lossy(proposal.data()).into_owned(),
                 term: proposal.observe(),
                 release: Box::pin(async move {
                     drop(proposal);

@@ -8,6 +8,7 @@ mod item;
 mod job;
 pub(crate) mod json;
 mod name;
+pub(crate) mod payload;
 
 pub(crate) use contender::LEASE_HOLDER;
 pub use contender::{Access, Contender, ContenderQueue, Family, Layout, LockKind, Position};

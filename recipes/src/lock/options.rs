@@ -1,7 +1,8 @@
 //! Options of locks.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use zk_client::{Acl, Handle, Parents};
+use zk_client::{Acl, Handle, IntoData, Parents};
 
 use crate::guard::term::LossPolicy;
 use crate::layout::Layout;
@@ -12,7 +13,8 @@ use crate::layout::Layout;
 #[must_use = "options do nothing until a recipe gets them"]
 pub struct LockOptions {
     pub(crate) layout: Layout,
-    pub(crate) data: String,
+    #[serde(with = "crate::layout::payload")]
+    pub(crate) data: Bytes,
     pub(crate) loss: LossPolicy,
     pub(crate) parents: Parents,
     #[serde(skip)]
@@ -23,7 +25,7 @@ impl Default for LockOptions {
     fn default() -> Self {
         Self {
             layout: Layout::Curator,
-            data: String::new(),
+            data: Bytes::new(),
             loss: LossPolicy::LeaseDeadline,
             parents: Parents::Container,
             acl: None,
@@ -47,10 +49,10 @@ impl LockOptions {
         self
     }
 
-    /// Sets the data of this client's znodes. Other clients can read there who holds the lock.
-    /// Default: empty.
-    pub fn data(mut self, data: impl Into<String>) -> Self {
-        self.data = data.into();
+    /// Sets the data of this client's znodes. Other clients can read there who holds the lock,
+    /// as [`Participant::id`](crate::lock::Participant::id). Default: empty.
+    pub fn data(mut self, data: impl IntoData) -> Self {
+        self.data = data.into_data();
         self
     }
 

@@ -11,9 +11,12 @@ use crate::support::hash::stable_hash;
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct MemberRecord {
-    /// The text from [`LockOptions::data`](crate::LockOptions::data).
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub(super) data: String,
+    /// The data from [`LockOptions::data`](crate::LockOptions::data).
+    #[serde(
+        with = "crate::layout::payload",
+        skip_serializing_if = "Bytes::is_empty"
+    )]
+    pub(super) data: Bytes,
     /// The items that a member of a [`Partitioner`](crate::Partitioner) divides.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) items: Option<ItemsDigest>,

@@ -47,7 +47,8 @@ pub enum Standby {
 #[non_exhaustive]
 pub struct Task {
     /// Describes the work. The application defines the content.
-    pub data: String,
+    #[serde(with = "crate::layout::payload")]
+    pub data: Bytes,
     /// Which other members stand by to take over the task.
     pub standby: Standby,
     /// Whether the task is paused. No member works on a paused task.
@@ -57,8 +58,8 @@ pub struct Task {
 impl Task {
     /// Returns a task that is not paused and has no standby members.
     #[must_use]
-    pub fn new(data: impl Into<String>) -> Self {
-        let data = data.into();
+    pub fn new(data: impl IntoData) -> Self {
+        let data = data.into_data();
         Self {
             data,
             ..Self::default()

@@ -33,7 +33,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::warn;
 use zk_client::__private::AclRule;
-use zk_client::{AsHandle, ErrorKind, Handle, Node};
+use zk_client::{AsHandle, Bytes, ErrorKind, Handle, IntoData, Node};
 
 use super::declines::FAILURES_BEFORE_HANDOVER;
 use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
@@ -121,7 +121,8 @@ pub struct TwoPhaseCommit {
 /// The data of a proposal's znode.
 #[derive(Debug, Serialize, Deserialize)]
 struct ProposalRecord {
-    data: String,
+    #[serde(with = "crate::layout::payload")]
+    data: Bytes,
     sites: BTreeSet<String>,
     decision: Option<Decision>,
 }
@@ -171,11 +172,11 @@ impl TwoPhaseCommit {
     /// proposal.
     pub async fn propose<S: Into<String>>(
         &self,
-        data: impl Into<String>,
+        data: impl IntoData,
         sites: impl IntoIterator<Item = S>,
     ) -> Result<Decision> {
         let record = ProposalRecord {
-            data: data.into(),
+            data: data.into_data(),
             sites: sites.into_iter().map(S::into).collect(),
             decision: None,
         };
@@ -362,7 +363,7 @@ pub struct Proposal {
     term: Term,
     site: String,
     id: String,
-    data: String,
+    data: Bytes,
     /// Wakes the background task that offers the proposal again.
     _signal_drop: DropGuard,
     _open_offer: TaskTrackerToken,
@@ -380,7 +381,7 @@ impl Proposal {
 
     /// The description of the change.
     #[must_use]
-    pub fn data(&self) -> &str {
+    pub const fn data(&self) -> &Bytes {
         &self.data
     }
 

@@ -65,7 +65,7 @@ impl WorkerGroup {
             ..MemberRecord::default()
         };
         let data = if has_kazoo_layout {
-            record.data.clone().into()
+            record.data.clone()
         } else {
             record.encode()
         };

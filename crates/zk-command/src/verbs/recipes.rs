@@ -447,7 +447,7 @@ fn print_task(out: Printer, status: &TaskStatus) -> Result {
         text: format!("{}\t{state}\t{position}", status.name),
         json: json!({
             "task": status.name,
-            "data": status.task.data,
+            "data": String::from_utf8_lossy(&status.task.data),
             "paused": status.task.paused,
             "worker": status.worker,
             "standby": status.standby,

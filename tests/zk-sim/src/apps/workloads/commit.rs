@@ -67,7 +67,8 @@ async fn vote(mut task: AppTask, site: &'static str, proposal: Proposal) {
     if task.draw_mishap(100) {
         return;
     }
-    let (change, accepts) = (proposal.data().to_owned(), task.random.chance(800));
+    let change = String::from_utf8_lossy(proposal.data()).into_owned();
+    let accepts = task.random.chance(800);
     if accepts {
         task.report(AppReport::Proposal(
             change.clone(),
