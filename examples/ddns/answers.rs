@@ -124,6 +124,7 @@ fn to_record_data(record: Record) -> Result<RData, ProtoError> {
             weight,
             port,
             target,
+            ..
         } => RData::SRV(SRV::new(priority, weight, port, Name::from_ascii(target)?)),
         _ => return Err("unknown type of record".into()),
     })

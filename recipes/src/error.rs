@@ -56,8 +56,12 @@ pub enum Error {
     #[error("the client is not connected; try again later")]
     NotConnected,
     /// The znode does not contain the limit of a [`Semaphore`](crate::Semaphore).
-    #[error("{0:?} does not contain the limit of a semaphore")]
-    InvalidLimit(String),
+    #[error("{path:?} does not contain the limit of a semaphore")]
+    #[non_exhaustive]
+    InvalidLimit {
+        /// The znode.
+        path: String,
+    },
     /// The client has lost what its guard held.
     #[error(transparent)]
     Lost(#[from] Lost),
@@ -93,7 +97,7 @@ impl Error {
             | Self::Conflict { .. }
             | Self::Codec(_)
             | Self::InvalidArgument { .. }
-            | Self::InvalidLimit(_)
+            | Self::InvalidLimit { .. }
             | Self::NotConnected => Outcome::NotApplied,
         }
     }

@@ -20,7 +20,7 @@ use crate::common::{
 async fn next_change(changes: &mut Changes) -> String {
     match or_timeout(changes.next()).await.unwrap().unwrap() {
         Change::Created(node) => format!("+{} {:?}", node.path(), node.data()),
-        Change::Changed { old, new } => {
+        Change::Changed { old, new, .. } => {
             format!("~{} {:?} {:?}", new.path(), old.data(), new.data())
         }
         Change::Deleted(node) => format!("-{} {:?}", node.path(), node.data()),
@@ -252,7 +252,7 @@ async fn check_random_changes(server: &TestServer, zk: &Client, seed: u64) {
                 let before = reported.insert(new.path().to_owned(), new.stat().mzxid);
                 assert_eq!(before, None, "seed {seed}");
             }
-            Change::Changed { old, new } => {
+            Change::Changed { old, new, .. } => {
                 let before = reported.insert(new.path().to_owned(), new.stat().mzxid);
                 assert_eq!(before, Some(old.stat().mzxid), "seed {seed}");
             }

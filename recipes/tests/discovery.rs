@@ -133,6 +133,7 @@ fn lookup(names: &Ddns, name: &str, record_type: RecordType) -> Option<Vec<Strin
                 weight,
                 port,
                 target,
+                ..
             } => format!("{priority} {weight} {port} {target}"),
             other => panic!("{other:?}"),
         })

@@ -310,7 +310,7 @@ async fn clients_follow_a_limit_that_changes() {
         drop(first);
         a.zk.set(path, "?").await.unwrap();
         let error = or_timeout(semaphore.acquire()).await.unwrap_err();
-        assert_eq!(error, Error::InvalidLimit(path.to_owned()));
+        assert!(matches!(error, Error::InvalidLimit { path: seen, .. } if seen == path));
     }
 }
 

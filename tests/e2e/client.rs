@@ -464,7 +464,10 @@ async fn check_sessions(server: &ServerProcess) {
     let end = timeout(WAIT_MAX, session.ended()).await.unwrap();
     assert_eq!(end, SessionEnd::Detached);
     let last_event = timeout(WAIT_MAX, events.next()).await.unwrap();
-    assert_eq!(last_event.unwrap().unwrap_err().0, SessionEnd::Detached);
+    assert_eq!(
+        last_event.unwrap().unwrap_err().reason,
+        SessionEnd::Detached
+    );
     let copy: zk_client::SessionToken =
         serde_json::from_str(&serde_json::to_string(&token).unwrap()).unwrap();
     let builder = || Client::builder().servers(server.address().to_string());
@@ -538,8 +541,10 @@ pub(crate) async fn check_lost_data(kind: ServerKind) {
     let end = timeout(WAIT_MAX, session.ended()).await.unwrap();
     assert_eq!(end, SessionEnd::HistoryLost);
     let gap = timeout(WAIT_MAX, stream.next()).await.unwrap().unwrap();
-    let (since, cause) = (Zxid::ZERO, GapCause::HistoryLost);
-    assert_eq!(gap, Ok(WatchEvent::Gap { since, cause }));
+    let Ok(WatchEvent::Gap { since, cause, .. }) = gap else {
+        panic!("{gap:?}")
+    };
+    assert_eq!((since, cause), (Zxid::ZERO, GapCause::HistoryLost));
     let event = timeout(WAIT_MAX, once).await.unwrap().unwrap();
     assert!(matches!(event, WatchEvent::Deleted { .. }), "{event:?}");
     assert_eq!(zk.exists("/a").await.unwrap(), None);

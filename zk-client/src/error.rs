@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 
-use zk_proto::{DecodeError, ErrorCode, OpCode, PathError, SessionId, Zxid};
+use zk_proto::{ErrorCode, OpCode, PathError, SessionId, Zxid};
 
 use crate::net::connect_string::ConnectStringError;
 use crate::state::SessionEnd;
@@ -41,6 +41,7 @@ pub enum ErrorKind {
     /// The request is longer than
     /// [`ClientConfig::max_request_bytes`](crate::ClientConfig::max_request_bytes).
     #[error("the request has {bytes} bytes, and the limit is {max_bytes}; see jute.maxbuffer")]
+    #[non_exhaustive]
     RequestTooLong {
         /// The length of the request.
         bytes: usize,
@@ -110,9 +111,9 @@ pub enum ErrorKind {
     /// The request belongs to a session that has ended.
     #[error("the session has ended: {0}")]
     SessionEnded(SessionEnd),
-    /// The server sent a reply that is not valid.
+    /// The server sent a reply that is not valid. The text describes the fault.
     #[error("the server sent an invalid reply: {0}")]
-    Protocol(#[from] DecodeError),
+    Protocol(String),
 }
 
 impl ErrorKind {
@@ -393,7 +394,7 @@ impl Error {
 
 impl From<WatchEnd> for Error {
     fn from(end: WatchEnd) -> Self {
-        Self::not_applied(OpCode::ADD_WATCH, None, ErrorKind::SessionEnded(end.0))
+        Self::not_applied(OpCode::ADD_WATCH, None, ErrorKind::SessionEnded(end.reason))
     }
 }
 

@@ -138,6 +138,4 @@ pub use zk_sasl::{ClientLogin, KerberosLogin};
 pub use zk_tls::{StoreFile, TlsConfig, rustls};
 
 // The values of ZooKeeper's data model. No other type of `zk-proto` appears in the interface.
-pub use zk_proto::{
-    Acl, DecodeError, ErrorCode, Id, OpCode, PathError, Perms, SessionId, Stat, Zxid,
-};
+pub use zk_proto::{Acl, ErrorCode, Id, OpCode, PathError, Perms, SessionId, Stat, Zxid};

@@ -30,11 +30,16 @@ async fn put_job(zk: &Handle) -> Result<Vec<TxnResult>> {
     zk.txn().op(create).commit_once().await
 }
 
-fn created_job(number: i32) -> TxnResult {
-    TxnResult::Created {
-        path: format!("/jobs/job-{number:010}"),
-        seq: Some(number),
+/// The path and the sequence number of a created znode.
+fn created_node(result: &TxnResult) -> (&str, Option<i32>) {
+    match result {
+        TxnResult::Created { path, seq, .. } => (path, *seq),
+        other => panic!("{other:?}"),
     }
+}
+
+fn created_nodes(results: &[TxnResult]) -> Vec<(&str, Option<i32>)> {
+    results.iter().map(created_node).collect()
 }
 
 async fn child_count(zk: &Handle, path: &str) -> usize {
@@ -75,7 +80,8 @@ async fn a_client_that_gives_up_knows_the_outcome() {
     let (_server, proxy, zk) = start().await;
     let zk = zk.with_retry(RetryPolicy::default().max_connection_losses(1));
     let _fault = proxy.drop_reply(OpCode::MULTI);
-    assert_eq!(put_job(&zk).await.unwrap(), [created_job(0)]);
+    let results = put_job(&zk).await.unwrap();
+    assert_eq!(created_nodes(&results), [("/jobs/job-0000000000", Some(0))]);
     for is_abort_reply_lost in [false, true] {
         let _fault = proxy.drop_request(OpCode::MULTI);
         let _fault = is_abort_reply_lost.then(|| proxy.drop_reply(OpCode::MULTI));
@@ -170,10 +176,12 @@ async fn the_results_are_complete_after_a_lost_reply() {
         let results = txn.check("/jobs", None).commit_once().await.unwrap();
         fault.wait_until_triggered().await;
         let set = TxnResult::Set(zk.get("/jobs").await.unwrap().stat);
-        assert_eq!(
-            results,
-            [created_job(2), created_job(3), set, TxnResult::Checked]
-        );
+        let jobs = [
+            ("/jobs/job-0000000002", Some(2)),
+            ("/jobs/job-0000000003", Some(3)),
+        ];
+        assert_eq!(created_nodes(&results[..2]), jobs);
+        assert_eq!(results[2..], [set, TxnResult::Checked]);
     }
 }
 
@@ -262,11 +270,7 @@ async fn a_sequential_znode_without_a_prefix_stays_in_the_chroot() {
     let fault = proxy.drop_reply(OpCode::MULTI);
     let results = zk.txn().op(create).commit_once().await.unwrap();
     fault.wait_until_triggered().await;
-    let second = TxnResult::Created {
-        path: "/0000000002".to_owned(),
-        seq: Some(2),
-    };
-    assert_eq!(results, [second]);
+    assert_eq!(created_nodes(&results), [("/0000000002", Some(2))]);
 
     let zk = admin.chroot("/jobs/protected").unwrap();
     let create = zk.create("/", "").sequential().protected();

@@ -567,9 +567,9 @@ async fn every_future_completes_when_the_client_is_closed() {
     let unanswered = timeout(HANG_TIMEOUT, unanswered).await.unwrap();
     assert_eq!(unanswered.unwrap_err().kind(), ErrorKind::Closed);
     let once = timeout(HANG_TIMEOUT, once).await.unwrap();
-    assert_eq!(once.unwrap_err().0, SessionEnd::Closed);
+    assert_eq!(once.unwrap_err().reason, SessionEnd::Closed);
     let end = timeout(HANG_TIMEOUT, stream.next()).await.unwrap().unwrap();
-    assert_eq!(end.unwrap_err().0, SessionEnd::Closed);
+    assert_eq!(end.unwrap_err().reason, SessionEnd::Closed);
     assert!(stream.next().await.is_none());
     let end = timeout(HANG_TIMEOUT, ended).await.unwrap().unwrap();
     assert_eq!(end, SessionEnd::Closed);
@@ -601,7 +601,7 @@ fn every_future_completes_when_the_clients_runtime_is_shut_down() {
         let mut stream = streamed.await.unwrap();
         of_client.shutdown_background();
         let end = timeout(HANG_TIMEOUT, stream.next()).await.unwrap().unwrap();
-        assert_eq!(end.unwrap_err().0, SessionEnd::Closed);
+        assert_eq!(end.unwrap_err().reason, SessionEnd::Closed);
         let end = timeout(HANG_TIMEOUT, session.ended()).await.unwrap();
         assert_eq!(end, SessionEnd::Closed);
         assert_eq!(*zk.get("/a").await.unwrap_err().kind(), ErrorKind::Closed);

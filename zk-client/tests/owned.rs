@@ -163,8 +163,8 @@ async fn an_idempotency_key_shows_that_a_transaction_without_a_reply_was_applied
         (first, second)
     };
     let ((first, second), _connection) = tokio::join!(committing, server);
-    let path = "/a".to_owned();
-    assert_eq!(first.unwrap(), [TxnResult::Created { path, seq: None }]);
+    let first = first.unwrap();
+    assert!(matches!(&first[..], [TxnResult::Created { path, seq: None, .. }] if path == "/a"));
     let error = second.unwrap_err();
     assert_eq!(error.kind(), &ErrorKind::NodeExists);
     assert_eq!(error.txn_index(), Some(0));

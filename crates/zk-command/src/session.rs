@@ -173,7 +173,11 @@ impl CliSession {
                 };
                 let item = match item {
                     // zk has closed the session itself.
-                    None | Some(Err(WatchEnd(SessionEnd::Closed))) => return,
+                    None
+                    | Some(Err(WatchEnd {
+                        reason: SessionEnd::Closed,
+                        ..
+                    })) => return,
                     Some(item) => item,
                 };
                 if events.send(item).await.is_err() {

@@ -39,6 +39,7 @@ pub enum PathError {
     RelativePart(String),
     /// The path contains a character that is not allowed.
     #[error("path {path:?} has the character {character:?} at byte {at}")]
+    #[non_exhaustive]
     BadCharacter {
         /// The text.
         path: String,

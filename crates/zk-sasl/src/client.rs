@@ -15,6 +15,7 @@ use crate::{SaslError, SaslService};
 #[non_exhaustive]
 pub enum ClientLogin {
     /// DIGEST-MD5 (RFC 2831).
+    #[non_exhaustive]
     DigestMd5 {
         /// The name of the user.
         user: String,

@@ -14,7 +14,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use zk_client::{Node, Stat, Zxid};
+use zk_client::{Stat, Zxid};
 
 use crate::layout::child_path;
 use crate::simulation::count_znode_visit;
@@ -34,13 +34,14 @@ const CHUNK_NODES_MAX: usize = 128;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CachedNode {
     path: Box<str>,
-    node: Node,
+    data: Bytes,
+    stat: Stat,
 }
 
 impl CachedNode {
-    pub(crate) fn new(path: &str, node: Node) -> Self {
+    pub(crate) fn new(path: &str, data: Bytes, stat: Stat) -> Self {
         let path = path.into();
-        Self { path, node }
+        Self { path, data, stat }
     }
 
     /// The path.
@@ -58,13 +59,13 @@ impl CachedNode {
     /// The data.
     #[must_use]
     pub const fn data(&self) -> &Bytes {
-        &self.node.data
+        &self.data
     }
 
     /// The Stat. Its fields about children are as old as the last change of the data.
     #[must_use]
     pub const fn stat(&self) -> &Stat {
-        &self.node.stat
+        &self.stat
     }
 }
 
@@ -75,6 +76,7 @@ pub enum Change {
     /// The znode was created.
     Created(Arc<CachedNode>),
     /// The data of the znode was replaced.
+    #[non_exhaustive]
     Changed {
         /// The znode before the change.
         old: Arc<CachedNode>,
@@ -85,6 +87,7 @@ pub enum Change {
     Deleted(Arc<CachedNode>),
     /// The cache is complete. This happens at the start and again after each lost connection or
     /// failure. The cache contains every transaction up to `zxid`.
+    #[non_exhaustive]
     Synced {
         /// The zxid of the last transaction that the cache certainly contains.
         zxid: Zxid,
@@ -384,7 +387,7 @@ mod tests {
             ..Stat::default()
         };
         let data = Bytes::new();
-        Arc::new(CachedNode::new(path, Node { data, stat }))
+        Arc::new(CachedNode::new(path, data, stat))
     }
 
     fn any_path() -> impl Strategy<Value = String> {

@@ -497,7 +497,7 @@ impl<'a> CacheUpdater<'a> {
 
     /// Stores a znode. An equal copy stays, so that snapshots keep sharing it.
     fn insert(&mut self, path: &str, node: Node) -> Result<()> {
-        let node = CachedNode::new(path, node);
+        let node = CachedNode::new(path, node.data, node.stat);
         if self.nodes.get(path).is_some_and(|known| **known == node) {
             return Ok(());
         }

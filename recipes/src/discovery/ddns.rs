@@ -69,6 +69,7 @@ pub enum Record {
     /// An IPv6 address.
     Aaaa(Ipv6Addr),
     /// A host and its port, as in RFC 2782.
+    #[non_exhaustive]
     Srv {
         /// The priority of the host. Clients use a host with a higher number only if all hosts with
         /// lower numbers fail.

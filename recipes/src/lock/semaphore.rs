@@ -437,7 +437,7 @@ impl Semaphore {
         } else {
             parse_binary_limit(&node.data)
         };
-        limit.ok_or_else(|| Error::InvalidLimit(path.clone()))
+        limit.ok_or_else(|| Error::InvalidLimit { path: path.clone() })
     }
 }
 

@@ -233,7 +233,7 @@ impl Drop for Driver {
         }
         for event_sender in std::mem::take(&mut self.event_senders).into_values() {
             if let EventSender::Stream(queue) = event_sender {
-                queue.push(Err(WatchEnd(end)), Zxid::ZERO);
+                queue.push(Err(WatchEnd { reason: end }), Zxid::ZERO);
             }
         }
         self.in_flight_limit.close();

@@ -12,6 +12,7 @@ const SRV_PREFIX: &str = "dns-srv://";
 
 /// The host name and port of a server.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub struct HostPort {
     /// A host name or an address, without brackets.
     pub host: String,

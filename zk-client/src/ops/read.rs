@@ -20,11 +20,12 @@ use crate::watch::{OneShot, WatchRegistration};
 /// # use zk_client::*;
 /// # zk_testkit::run_example(async |zk, _| {
 /// zk.create("/config", "on").await?;
-/// let Node { data, stat } = zk.get("/config").await?;
+/// let Node { data, stat, .. } = zk.get("/config").await?;
 /// assert_eq!((data, stat.version), ("on".into(), 0));
 /// # Ok(()) });
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Node {
     /// The data. It is empty if the znode has no data.
     pub data: Bytes,
@@ -43,6 +44,7 @@ pub struct Node {
 /// # Ok(()) });
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Children {
     /// The names of the children, without the path of the parent, in no particular order.
     pub names: Vec<String>,
@@ -430,7 +432,7 @@ impl Handle {
 
     async fn wait_for_event(&self, path: &str, event: OneShot) -> Result<()> {
         let event = event.await;
-        event.map(drop).map_err(|WatchEnd(end)| {
+        event.map(drop).map_err(|WatchEnd { reason: end }| {
             let path = Some(path.to_owned());
             Error::not_applied(OpCode::EXISTS, path, ErrorKind::SessionEnded(end))
         })

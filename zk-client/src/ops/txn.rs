@@ -79,6 +79,7 @@ impl From<Delete> for TxnOp {
 #[non_exhaustive]
 pub enum TxnResult {
     /// The result of a create.
+    #[non_exhaustive]
     Created {
         /// The path, including the sequence number.
         path: String,

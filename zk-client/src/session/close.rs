@@ -193,7 +193,7 @@ impl<T> Session<T> {
         for watcher in self.watches.end_watchers(generation) {
             self.actions.push_back(SessionAction::NotifyWatcher {
                 watcher,
-                item: Err(WatchEnd(end)),
+                item: Err(WatchEnd { reason: end }),
                 notified_zxid: self.seen_history.notified_zxid,
                 last: true,
             });

@@ -518,7 +518,7 @@ impl<T> Session<T> {
                 Ok(response) => Ok(response),
                 Err(error) => {
                     let outcome = entry.outcome_without_reply();
-                    self.fail_request(&mut entry, ErrorKind::Protocol(error), outcome);
+                    self.fail_request(&mut entry, ErrorKind::Protocol(error.to_string()), outcome);
                     return self.on_protocol_violation(now);
                 }
             }

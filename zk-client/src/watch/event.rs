@@ -11,6 +11,7 @@ use crate::state::SessionEnd;
 #[non_exhaustive]
 pub enum WatchEvent {
     /// The znode was created.
+    #[non_exhaustive]
     Created {
         /// The path of the znode.
         path: String,
@@ -18,6 +19,7 @@ pub enum WatchEvent {
         zxid: Option<Zxid>,
     },
     /// The znode's data was replaced.
+    #[non_exhaustive]
     Changed {
         /// The path of the znode.
         path: String,
@@ -25,6 +27,7 @@ pub enum WatchEvent {
         zxid: Option<Zxid>,
     },
     /// The znode was deleted.
+    #[non_exhaustive]
     Deleted {
         /// The path of the znode.
         path: String,
@@ -32,6 +35,7 @@ pub enum WatchEvent {
         zxid: Option<Zxid>,
     },
     /// A child of the znode was created or deleted.
+    #[non_exhaustive]
     Children {
         /// The path of the parent, not of the child.
         path: String,
@@ -40,6 +44,7 @@ pub enum WatchEvent {
     },
     /// Events may be missing. Read the znodes again. To detect changes, compare `czxid` and
     /// `mzxid`, because the version of a znode that was deleted and created again starts at 0.
+    #[non_exhaustive]
     Gap {
         /// The stream has returned every event up to this transaction.
         since: Zxid,
@@ -132,15 +137,16 @@ impl WatchEvent {
 /// # zk_testkit::run_example(async |zk, server| {
 /// let (_, event) = zk.session().exists("/config").watched().await?;
 /// server.expire_session(zk.session().id()).await?;
-/// assert_eq!(event.await, Err(WatchEnd(SessionEnd::Expired)));
+/// assert_eq!(event.await.unwrap_err().reason, SessionEnd::Expired);
 /// # Ok(()) });
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
-#[error("the watch ended with its session: {0}")]
-pub struct WatchEnd(
+#[error("the watch ended with its session: {reason}")]
+#[non_exhaustive]
+pub struct WatchEnd {
     /// Why the session of the watch has ended.
-    pub SessionEnd,
-);
+    pub reason: SessionEnd,
+}
 
 /// An event, or the end of the watch.
 pub type WatchItem = Result<WatchEvent, WatchEnd>;

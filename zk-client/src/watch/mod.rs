@@ -58,7 +58,9 @@ impl Future for OneShot {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<WatchItem> {
         Pin::new(&mut self.receiver).poll(context).map(|received| {
             // The task drops its end without an event only if it was dropped itself.
-            let item = received.unwrap_or(Err(WatchEnd(SessionEnd::Closed)));
+            let item = received.unwrap_or(Err(WatchEnd {
+                reason: SessionEnd::Closed,
+            }));
             item.map(|event| self.registration.strip_chroot(event))
         })
     }

@@ -114,11 +114,18 @@ mod tests {
         assert_eq!(try_next_item(&queue), Some(Ok(gap)));
         assert_eq!(try_next_item(&queue), None);
         queue.push(event_with_zxid(6), Zxid(5));
-        queue.push(Err(WatchEnd(SessionEnd::Closed)), Zxid(6));
+        queue.push(
+            Err(WatchEnd {
+                reason: SessionEnd::Closed,
+            }),
+            Zxid(6),
+        );
         assert_eq!(try_next_item(&queue), Some(event_with_zxid(6)));
         assert_eq!(
             try_next_item(&queue),
-            Some(Err(WatchEnd(SessionEnd::Closed)))
+            Some(Err(WatchEnd {
+                reason: SessionEnd::Closed
+            }))
         );
     }
 }

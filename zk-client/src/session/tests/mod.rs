@@ -1418,7 +1418,10 @@ fn a_pinned_watch_ends_with_its_session_and_the_reason() {
     harness.watch_persistently(2, "/a", 5);
     harness.reconnect(8);
     let events = harness.take_watch_items();
-    assert_eq!(events[0].1.as_ref().unwrap_err().0, SessionEnd::Expired);
+    assert_eq!(
+        events[0].1.as_ref().unwrap_err().reason,
+        SessionEnd::Expired
+    );
     let (2, Ok(WatchEvent::Gap { cause, .. })) = &events[1] else {
         panic!("{events:?}");
     };

@@ -389,7 +389,7 @@ impl<'a> Planner<'a> {
     }
 
     async fn read_live_node(&self, path: &str) -> Result<Option<LiveNode>> {
-        let Some(Node { data, stat }) = self.zk.get(path).optional().await? else {
+        let Some(Node { data, stat, .. }) = self.zk.get(path).optional().await? else {
             return Ok(None);
         };
         let Some((acl, _)) = self.zk.get_acl(path).optional().await? else {
