@@ -152,12 +152,6 @@ impl From<zk_client::Error> for Error {
     }
 }
 
-impl From<serde_json::Error> for Error {
-    fn from(error: serde_json::Error) -> Self {
-        CodecError::new(error).into()
-    }
-}
-
 impl From<WatchEnd> for Error {
     fn from(end: WatchEnd) -> Self {
         Self::Client(end.into())

@@ -46,7 +46,7 @@ impl StagedValue {
                 serde_json::to_vec(&BinaryRecord { share, base64 })
             }
         };
-        Ok(json?.into())
+        Ok(json.map_err(CodecError::new)?.into())
     }
 
     pub(super) fn decode(json: &[u8]) -> Result<Self> {
@@ -57,7 +57,7 @@ impl StagedValue {
                 .into();
             return Ok(Self { share, data });
         }
-        let JsonRecord { share, value } = serde_json::from_slice(json)?;
+        let JsonRecord { share, value } = serde_json::from_slice(json).map_err(CodecError::new)?;
         let data = value.get().to_owned().into();
         Ok(Self { share, data })
     }

@@ -118,7 +118,7 @@ pub(super) fn decode_status(path: &str, data: &[u8]) -> Result<Option<CronStatus
 
 fn encode_status(old_data: &[u8], status: &CronStatus) -> Result<Vec<u8>> {
     match old_data {
-        [] => Ok(serde_json::to_vec(status)?),
+        [] => Ok(serde_json::to_vec(status).map_err(CodecError::new)?),
         _ => set_fields(old_data, status),
     }
 }

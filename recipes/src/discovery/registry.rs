@@ -25,7 +25,7 @@ use serde_json::Value;
 use tokio::task::coop::consume_budget;
 use tracing::warn;
 use zk_client::__private::AclRule;
-use zk_client::{AsHandle, Codec, ErrorKind, Handle, Json};
+use zk_client::{AsHandle, Codec, CodecError, ErrorKind, Handle, Json};
 use zk_proto::path::parent_of;
 
 use super::{Provider, ProviderOptions, Registration, RoundRobin, Strategy};
@@ -190,15 +190,16 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
                 return Ok(false);
             };
 
-            let mut instance: ServiceInstance<P> = serde_json::from_slice(&node.data)?;
-            let old = serde_json::to_value(&instance)?;
+            let mut instance: ServiceInstance<P> =
+                serde_json::from_slice(&node.data).map_err(CodecError::new)?;
+            let old = serde_json::to_value(&instance).map_err(CodecError::new)?;
             let registration_time_ms = instance.registration_time_ms;
             change(&mut instance);
             // The owner accepts a change only if it has the time of the owner's registration.
             instance.registration_time_ms = registration_time_ms;
             // The codec refuses a value that no client could decode.
             Json.encode(&instance)?;
-            let new = serde_json::to_value(instance)?;
+            let new = serde_json::to_value(instance).map_err(CodecError::new)?;
             if new == old {
                 return Ok(true);
             }

@@ -86,7 +86,9 @@ pub(super) fn encode_new_job(args: &impl Serialize) -> Result<Bytes> {
     struct NewJob<A> {
         args: A,
     }
-    Ok(serde_json::to_vec(&NewJob { args })?.into())
+    Ok(serde_json::to_vec(&NewJob { args })
+        .map_err(CodecError::new)?
+        .into())
 }
 
 /// Sets the attempts of a job, and its last error if there is a new one. Data that is no job stays

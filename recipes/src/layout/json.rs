@@ -9,12 +9,17 @@ use std::ops::Range;
 use serde::Serialize;
 use serde_json::Value;
 use serde_json::value::RawValue;
+use zk_client::CodecError;
 
 use crate::error::Result;
 
 /// Sets the fields of `changes` in a JSON object.
 pub(crate) fn set_fields(object: &[u8], changes: &impl Serialize) -> Result<Vec<u8>> {
-    patch_object(object, &Value::Null, &serde_json::to_value(changes)?)
+    patch_object(
+        object,
+        &Value::Null,
+        &serde_json::to_value(changes).map_err(CodecError::new)?,
+    )
 }
 
 /// Applies the difference between `old` and `new` to a JSON object. All other bytes stay.
@@ -46,7 +51,7 @@ struct StoredObject<'a> {
 
 impl<'a> StoredObject<'a> {
     fn parse(text: &'a [u8]) -> Result<Self> {
-        let fields = serde_json::from_slice(text)?;
+        let fields = serde_json::from_slice(text).map_err(CodecError::new)?;
         Ok(Self { text, fields })
     }
 

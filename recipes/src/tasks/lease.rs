@@ -116,7 +116,7 @@ impl LeaseRecord {
     }
 
     fn from_node(node: &Node) -> Result<Self> {
-        Ok(serde_json::from_slice(&node.data)?)
+        Ok(serde_json::from_slice(&node.data).map_err(CodecError::new)?)
     }
 
     /// Whether the client `id` may replace the record. An unknown format is never free.
@@ -319,7 +319,7 @@ impl TimeLease {
             // An earlier guard of this client may end later than this one.
             Some(old) if end_for_others < reserved_until => old.data.to_vec(),
             Some(old) => set_fields(&old.data, &record)?,
-            None => serde_json::to_vec(&record)?,
+            None => serde_json::to_vec(&record).map_err(CodecError::new)?,
         };
 
         let mut txn = match &old {

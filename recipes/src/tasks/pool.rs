@@ -18,7 +18,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use tracing::warn;
 use zk_client::__private::AclRule;
-use zk_client::{AsHandle, ErrorKind, Handle, Node, Txn, TxnResult};
+use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, Txn, TxnResult};
 
 use super::guard_stream::{guard_stream, spawn_member};
 use super::member_handlers::run_handlers;
@@ -145,7 +145,7 @@ impl TaskPool {
     /// # Cancel safety
     /// If you drop the future, the task may have been published.
     pub async fn publish(&self, name: &str, task: &Task) -> Result<()> {
-        let json = serde_json::to_vec(task)?;
+        let json = serde_json::to_vec(task).map_err(CodecError::new)?;
         let replace = |old: Option<&Node>| {
             // Data that is no JSON object has no fields to keep.
             let merged = old.and_then(|old| set_fields(&old.data, task).ok());

@@ -33,7 +33,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::warn;
 use zk_client::__private::AclRule;
-use zk_client::{AsHandle, Bytes, ErrorKind, Handle, IntoData, Node};
+use zk_client::{AsHandle, Bytes, CodecError, ErrorKind, Handle, IntoData, Node};
 
 use super::declines::FAILURES_BEFORE_HANDOVER;
 use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
@@ -129,7 +129,7 @@ struct ProposalRecord {
 
 impl ProposalRecord {
     fn from_node(node: &Node) -> Result<Self> {
-        Ok(serde_json::from_slice(&node.data)?)
+        Ok(serde_json::from_slice(&node.data).map_err(CodecError::new)?)
     }
 }
 
@@ -257,7 +257,7 @@ impl TwoPhaseCommit {
         }
 
         let path = self.proposal_path(id);
-        let json = serde_json::to_vec(record)?;
+        let json = serde_json::to_vec(record).map_err(CodecError::new)?;
         let zk = self.zk.with_derived_acl().await?;
         let mut txn = zk.txn().op(zk.create(&path, json).container());
         for site in &record.sites {
