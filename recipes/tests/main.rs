@@ -20,6 +20,7 @@ mod handlers;
 mod idle_consumers;
 mod job_queue;
 mod latch;
+mod later_release;
 mod load;
 mod locks;
 mod missing_operations;

@@ -48,7 +48,7 @@ impl JobNode {
             let data = if status == old_status {
                 old.data.to_vec()
             } else {
-                encode_status(&old.data, &status)?
+                encode_status(&old.data, &old_status, &status)?
             };
 
             let set = zk.set(path, &*data).version(old.stat.version);
@@ -77,7 +77,7 @@ impl JobNode {
 
     /// Prepares a write for a transaction. It fails if the znode has changed.
     pub(super) fn prepare_write(&self, zk: &Handle, status: &CronStatus) -> Result<TxnOp> {
-        let data = encode_status(&self.data, status)?;
+        let data = encode_status(&self.data, &self.status, status)?;
         Ok(zk.set(&*self.path, data).version(self.stat.version).into())
     }
 
@@ -116,9 +116,16 @@ pub(super) fn decode_status(path: &str, data: &[u8]) -> Result<Option<CronStatus
     })
 }
 
-fn encode_status(old_data: &[u8], status: &CronStatus) -> Result<Vec<u8>> {
-    match old_data {
-        [] => Ok(serde_json::to_vec(status).map_err(CodecError::new)?),
-        _ => set_fields(old_data, status),
+/// Writes only the fields that have changed, so that a run which a later release has recorded stays
+/// as it is. A run that has changed is replaced as a whole.
+fn encode_status(old_data: &[u8], old: &CronStatus, new: &CronStatus) -> Result<Vec<u8>> {
+    if old_data.is_empty() {
+        return Ok(serde_json::to_vec(new).map_err(CodecError::new)?);
     }
+    let old_fields = serde_json::to_value(old).map_err(CodecError::new)?;
+    let mut changes = serde_json::to_value(new).map_err(CodecError::new)?;
+    if let Some(changes) = changes.as_object_mut() {
+        changes.retain(|name, value| old_fields.get(name) != Some(value));
+    }
+    set_fields(old_data, &changes)
 }

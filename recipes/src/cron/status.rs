@@ -89,6 +89,10 @@ pub enum RunResult {
     Retrying,
     /// The attempt has failed, and no other one follows.
     Failed,
+    /// A later release has recorded a result that this release does not know. The run is retried
+    /// only if it has a [`retry_at`](LastRun::retry_at).
+    #[serde(other)]
+    Unknown,
 }
 
 /// An attempt that should begin now.

@@ -9,6 +9,8 @@
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
+use super::json::read_variant_or_default;
+
 /// An instance of a service.
 ///
 /// The payload can have any type that `serde` can serialize as JSON. Java programs also write the
@@ -48,7 +50,7 @@ pub struct ServiceInstance<P = Value> {
     #[serde(rename = "registrationTimeUTC", default)]
     pub registration_time_ms: i64,
     /// How long the instance stays registered.
-    #[serde(default, deserialize_with = "read_service_type")]
+    #[serde(default, deserialize_with = "read_variant_or_default")]
     pub service_type: ServiceType,
     /// How to build a URI for the instance.
     pub uri_spec: Option<UriSpec>,
@@ -112,11 +114,6 @@ impl UriSpec {
 fn read_port<'de, D: Deserializer<'de>>(json: D) -> Result<Option<u16>, D::Error> {
     let number = Option::<i64>::deserialize(json)?;
     Ok(number.and_then(|number| number.try_into().ok()))
-}
-
-/// Reads a type of service. `null` counts as the default.
-fn read_service_type<'de, D: Deserializer<'de>>(json: D) -> Result<ServiceType, D::Error> {
-    Option::deserialize(json).map(Option::unwrap_or_default)
 }
 
 const fn default_enabled() -> bool {

@@ -1,4 +1,4 @@
-//! Changes JSON objects that other programs may have extended.
+//! Reads and changes JSON objects that other programs may have extended.
 //!
 //! Decoding and encoding an object would drop unknown fields, reorder the others and round long
 //! numbers. So this module replaces only the bytes of the fields that change.
@@ -6,12 +6,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use zk_client::CodecError;
 
 use crate::error::Result;
+
+/// Reads a variant without fields. `null`, or a variant of a later release, counts as the default.
+pub(crate) fn read_variant_or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
+    json: D,
+) -> Result<T, D::Error> {
+    let variant = Value::deserialize(json)?;
+    Ok(T::deserialize(variant).unwrap_or_default())
+}
 
 /// Sets the fields of `changes` in a JSON object.
 pub(crate) fn set_fields(object: &[u8], changes: &impl Serialize) -> Result<Vec<u8>> {

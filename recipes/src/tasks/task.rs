@@ -49,7 +49,9 @@ pub struct Task {
     /// Describes the work. The application defines the content.
     #[serde(with = "crate::layout::payload")]
     pub data: Bytes,
-    /// Which other members stand by to take over the task.
+    /// Which other members stand by to take over the task. A mode that only a later release knows
+    /// is read as [`Standby::Cold`].
+    #[serde(deserialize_with = "crate::layout::json::read_variant_or_default")]
     pub standby: Standby,
     /// Whether the task is paused. No member works on a paused task.
     pub paused: bool,
