@@ -101,7 +101,7 @@ async fn write_progress(zk: &Client, term: &Term, progress: PrimeCount) -> anyho
             // The first operation checks that the master's znode exists.
             Err(error) if error.txn_index() == Some(0) => return Ok(false),
             // The reply was lost. Writing the same progress again does no harm.
-            Err(error) if error.is_transient() && error.outcome() == Outcome::Unknown => {}
+            Err(error) if error.is_unavailable() && error.outcome() == Outcome::Unknown => {}
             Err(error) => return Err(error.into()),
         }
     }

@@ -6,7 +6,8 @@ use crate::fencing_token::FencingToken;
 use crate::resource::Resource;
 use crate::support::arguments::invalid_path;
 
-/// Why a recipe failed.
+/// Why a recipe failed. Most callers need no `match`: [`is_unavailable`](Self::is_unavailable) and
+/// [`is_closed`](Self::is_closed) each cover all variants with that meaning.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -71,12 +72,41 @@ pub enum Error {
 }
 
 impl Error {
-    /// Whether a later attempt can succeed. See [`zk_client::Error::is_transient`].
+    /// Whether the call has failed because ZooKeeper could not be reached, or could not serve it at
+    /// this time. An HTTP handler answers with 503, and its caller can retry.
+    ///
+    /// This covers [`NotConnected`](Self::NotConnected), [the errors of a
+    /// request](zk_client::Error::is_unavailable) with such a cause, and a guard that was
+    /// [lost](Self::Lost) with its connection or its session. The call may have had its effect; see
+    /// [`outcome`](Self::outcome).
     #[must_use]
-    pub fn is_transient(&self) -> bool {
+    pub fn is_unavailable(&self) -> bool {
         match self {
-            Self::Client(error) => error.is_transient(),
+            Self::Client(error) => error.is_unavailable(),
             Self::NotConnected => true,
+            Self::Lost(lost) => match &lost.reason {
+                LossReason::Suspended | LossReason::LeaseExpired => true,
+                LossReason::SessionEnded(_) => !self.is_closed(),
+                LossReason::Unwatched(error) => error.is_unavailable(),
+                _ => false,
+            },
+            _ => false,
+        }
+    }
+
+    /// Whether the client was [closed](zk_client::Error::is_closed), or its runtime was shut down.
+    /// No later call can succeed, so a loop should end.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        match self {
+            Self::Client(error) => error.is_closed(),
+            Self::Stopped => true,
+            Self::Lost(lost) => match &lost.reason {
+                LossReason::SessionEnded(SessionEnd::Closed | SessionEnd::Detached)
+                | LossReason::Stopped => true,
+                LossReason::Unwatched(error) => error.is_closed(),
+                _ => false,
+            },
             _ => false,
         }
     }
@@ -140,6 +170,19 @@ impl Error {
 
     pub(crate) fn is_invalid_argument(&self) -> bool {
         matches!(self, Self::InvalidArgument { .. })
+    }
+}
+
+#[doc(hidden)]
+impl Error {
+    /// Whether a later attempt in the same session can succeed.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Client(error) => error.is_transient(),
+            Self::NotConnected => true,
+            _ => false,
+        }
     }
 }
 

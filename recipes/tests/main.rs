@@ -11,6 +11,7 @@ mod cron;
 mod discovery;
 mod edges;
 mod ensemble;
+mod errors;
 mod extensions;
 mod failed_items;
 mod fleet;

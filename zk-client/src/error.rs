@@ -204,7 +204,7 @@ impl PartialEq<ErrorKind> for &ErrorKind {
 /// # zk_testkit::run_example(async |zk, _| {
 /// let error = zk.set("/config", "on").await.unwrap_err();
 /// assert_eq!(error.to_string(), r#"setData "/config": no such znode"#);
-/// assert!(!error.is_transient());
+/// assert!(!error.is_unavailable());
 /// # Ok(()) });
 /// ```
 #[derive(Clone, PartialEq, Eq)]
@@ -302,14 +302,29 @@ impl Error {
         self.0.zxid
     }
 
-    /// Whether the cause is temporary: a lost connection, a timeout, an overloaded server, or a
-    /// server without a quorum. The request may have been applied; see [`outcome`](Self::outcome).
+    /// Whether ZooKeeper could not serve the request at this time. An HTTP handler answers with
+    /// 503, and its caller can retry. The causes are a lost or missing connection, a timeout, an
+    /// expired session, and a server that is overloaded or has no quorum. The request may have been
+    /// applied; see [`outcome`](Self::outcome).
     ///
-    /// Do not repeat such requests in your own loop. A [retrying](crate::Handle::with_retry) handle
-    /// repeats them, and waits longer after each failure.
+    /// To retry requests yourself, use a [retrying](crate::Handle::with_retry) handle. It has an
+    /// exponential backoff, and knows which requests are safe to send twice.
     #[must_use]
-    pub fn is_transient(&self) -> bool {
-        self.0.kind.is_transient()
+    pub fn is_unavailable(&self) -> bool {
+        match self.kind() {
+            ErrorKind::Unreachable(_) | ErrorKind::SessionEnded(_) => !self.is_closed(),
+            kind => kind.is_transient(),
+        }
+    }
+
+    /// Whether this client was [closed](crate::Client::close) or
+    /// [detached](crate::Client::detach). No later request can succeed, so a loop should end.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        matches!(
+            self.kind(),
+            ErrorKind::Closed | ErrorKind::SessionEnded(SessionEnd::Closed | SessionEnd::Detached)
+        )
     }
 
     pub(crate) fn request_bytes(&self) -> usize {
@@ -375,6 +390,13 @@ impl Error {
 
 #[doc(hidden)]
 impl Error {
+    /// Whether the same request can succeed later in the same session: after a lost connection, a
+    /// timeout, an overloaded server, or a server without a quorum.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        self.0.kind.is_transient()
+    }
+
     /// Corrects [`txn_index`](Self::txn_index) for a caller who does not know that `count`
     /// operations were [prepended](crate::Txn::prepend_op) to its transaction.
     #[must_use]

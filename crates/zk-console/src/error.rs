@@ -20,8 +20,7 @@ impl From<Error> for ApiError {
             ErrorKind::BadVersion | ErrorKind::NodeExists | ErrorKind::NotEmpty => {
                 StatusCode::CONFLICT
             }
-            _ if error.is_transient() => StatusCode::SERVICE_UNAVAILABLE,
-            ErrorKind::Unreachable(_) | ErrorKind::Closed => StatusCode::SERVICE_UNAVAILABLE,
+            _ if error.is_unavailable() || error.is_closed() => StatusCode::SERVICE_UNAVAILABLE,
             _ => StatusCode::BAD_REQUEST,
         };
         let text = match error.kind() {

@@ -240,9 +240,10 @@ impl Handle {
         self.clone_with(|inner| inner.acl = acl.into().into())
     }
 
-    /// Returns a handle that repeats requests after [temporary errors](Error::is_transient), as
-    /// long as this is safe and the policy allows it. It also stops when the client is closed. The
-    /// handle of a [`SessionRef`] stops when its session has ended.
+    /// Returns a handle that retries a request after a lost connection, a timeout, or the refusal
+    /// of a server that is overloaded or has no quorum. It does so as long as this is safe and the
+    /// policy allows it. It also stops when the client is closed. The handle of a [`SessionRef`]
+    /// stops when its session has ended.
     ///
     /// It always repeats reads and rejected requests. If the outcome of a write is
     /// [unknown](Outcome::Unknown), it repeats only `set`, `set_acl` and `delete` without a
