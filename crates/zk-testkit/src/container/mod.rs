@@ -82,6 +82,7 @@ pub enum Error {
     Docker(#[from] TestcontainersError),
     /// All ports that this ensemble can publish are taken.
     #[error("no port from {first} to {last} is left for a server: free some, or use fewer servers")]
+    #[non_exhaustive]
     NoFreePort {
         /// The first port of the ensemble.
         first: u16,
@@ -93,6 +94,7 @@ pub enum Error {
         "server {server} does not serve clients at {address} after {seconds} s; if its log shows \
          no problem, check that this process can reach that address:\n{log}"
     )]
+    #[non_exhaustive]
     NotServing {
         /// The id of the server.
         server: u8,

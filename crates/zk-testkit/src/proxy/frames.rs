@@ -29,6 +29,7 @@ pub enum Direction {
 /// # Ok(()) });
 /// ```
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub struct Frame {
     /// The number of the connection. The first accepted connection has the number 0.
     pub connection: u64,
@@ -38,12 +39,14 @@ pub struct Frame {
 
 /// The decoded content of a frame.
 #[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
 pub enum FrameContent {
     /// The client's first frame.
     Connect(ConnectRequest),
     /// The server's first frame.
     Connected(ConnectResponse),
     /// A request.
+    #[non_exhaustive]
     Request {
         /// The number of the request.
         xid: Xid,
@@ -51,6 +54,7 @@ pub enum FrameContent {
         request: Request,
     },
     /// A reply.
+    #[non_exhaustive]
     Reply {
         /// The header of the reply.
         header: ReplyHeader,
