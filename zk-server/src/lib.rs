@@ -1,3 +1,5 @@
+//! This library has no stable API. The command line and `zoo.cfg` of its binary are stable.
+//!
 //! A ZooKeeper server: sockets, timers and storage threads around zk-server-core.
 //!
 //! [`Server`] runs a server within a process. The binary `zk-server` adds a command line. To

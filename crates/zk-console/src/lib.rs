@@ -1,3 +1,5 @@
+//! Internal: this crate has no stable API.
+//!
 //! The web console. Its page shows an ensemble, its tree, recipes, clients and quotas.
 //!
 //! ```text

@@ -1,3 +1,5 @@
+//! Internal: this crate has no stable API, except for the types that `zk-client` re-exports.
+//!
 //! The encoding of all data of ZooKeeper: the records of the client port, of the [`quorum`] port
 //! and of the election port, the transactions, and the files for transaction logs and snapshots.
 //!

@@ -1,3 +1,5 @@
+//! Internal: this crate has no stable API, except for the types that `zk-client` re-exports.
+//!
 //! SASL logins as Apache ZooKeeper makes them, for clients and between servers.
 //!
 //! This crate turns tokens into tokens. It does not know how they travel. A login proves who the

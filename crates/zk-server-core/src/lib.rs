@@ -1,3 +1,5 @@
+//! Internal: this crate has no stable API.
+//!
 //! The decisions of a ZooKeeper server: the data tree, watches, sessions, the request pipeline,
 //! elections and replication.
 //!

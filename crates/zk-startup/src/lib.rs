@@ -1,3 +1,5 @@
+//! Internal: this crate has no stable API.
+//!
 //! The part of a server between its files and its core: the configuration, the start, and backups.
 //!
 //! ```text

@@ -1,3 +1,5 @@
+//! Internal: this crate has no stable API.
+//!
 //! Transaction log, snapshots and recovery in the format of Apache ZooKeeper.
 //!
 //! This crate decides what survives a crash: which bytes are written in which order, when they are

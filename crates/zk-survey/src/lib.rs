@@ -1,3 +1,5 @@
+//! Internal: this crate has no stable API.
+//!
 //! Finds out the state of servers from their four-letter words.
 //!
 //! ```text

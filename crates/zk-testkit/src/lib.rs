@@ -34,6 +34,9 @@
 //!
 //! Everything except the containers listens on free ports of the loopback interface. No test has to
 //! sleep until something happens, because there is a future for each of these events.
+//!
+//! Some items show the types of internal crates: the settings and the parts of a server, the
+//! contents of a frame, and the requests of [`raw`]. These types can change in any release.
 #![expect(
     clippy::disallowed_methods,
     reason = "sockets are what this crate is about"

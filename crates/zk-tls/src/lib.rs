@@ -1,3 +1,5 @@
+//! Internal: this crate has no stable API, except for the types that `zk-client` re-exports.
+//!
 //! TLS for ZooKeeper's clients and servers, on rustls.
 //!
 //! | Type | Files | Verifier | Crypto provider |

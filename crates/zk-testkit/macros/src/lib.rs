@@ -1,3 +1,5 @@
+//! Internal: this crate has no stable API.
+//!
 //! The attribute `zk_testkit::test`. The crate `zk_testkit` documents it. It only calls
 //! `zk_testkit::run` or `zk_testkit::run_with_leak_check`.
 
