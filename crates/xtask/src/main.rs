@@ -29,7 +29,7 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// Fails if the public API of client or recipes differs from their files public-api.txt.
+    /// Fails if the public API of client, recipes or test kit differs from its public-api.txt.
     Api {
         /// Write the present API into these files.
         #[arg(long)]
