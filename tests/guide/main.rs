@@ -1,6 +1,9 @@
 //! The examples of the guide and the READMEs compile as they are shown, and they work. `build.rs`
 //! generates the tests.
 
+#[cfg(test)]
+mod links;
+
 use std::error::Error;
 use std::time::Duration;
 
