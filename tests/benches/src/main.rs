@@ -34,7 +34,7 @@ use crate::loop_disk::{JournaledFileSystem, LoopDisk};
 use crate::results::BenchmarkResults;
 
 /// Measures servers and recipes, and writes docs/benchmarks.md and the tables of README.md.
-/// This takes up to 30 minutes on an idle machine.
+/// This takes up to 40 minutes on an idle machine.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask bench")]
 struct BenchOptions {
@@ -69,7 +69,7 @@ enum BenchCommand {
     /// Measure large trees, a large directory and many waiters. The report goes to
     /// target/benchmarks, unless --record is given
     Scale(scale::ScaleOptions),
-    /// Measure only a service's load, in about two minutes, and replace its sections of
+    /// Measure only a service's load, in about ten minutes, and replace its sections of
     /// docs/benchmarks.md and README.md
     Service,
     /// Fail if three servers hold an election under stress

@@ -9,8 +9,11 @@ use anyhow::{Context, Result, anyhow, ensure};
 /// Everything that the report shows.
 #[derive(Debug)]
 pub(crate) struct BenchmarkResults {
-    /// The values by product and key, such as `zk-server standalone.read.per_second`.
+    /// The values by product and key, such as `zk-server standalone.read.per_second`. The value of
+    /// a measurement with several runs is their median.
     pub(crate) values: BTreeMap<String, f64>,
+    /// The value of each run, by the same keys.
+    samples: BTreeMap<String, Vec<f64>>,
     /// The texts by the name of their placeholder in the report.
     pub(crate) texts: BTreeMap<String, String>,
     failures: Vec<String>,
@@ -26,6 +29,7 @@ impl BenchmarkResults {
     pub(crate) fn new(name_filter: Option<String>) -> Self {
         Self {
             values: BTreeMap::new(),
+            samples: BTreeMap::new(),
             texts: BTreeMap::new(),
             failures: Vec::new(),
             started_at: Instant::now(),
@@ -70,7 +74,11 @@ impl BenchmarkResults {
     pub(crate) fn record_value(&mut self, key: &str, value: f64) {
         self.print_progress(&format!("{key} = {}", format_number(value)));
         let key = format!("{}.{key}", self.key_prefix);
-        self.values.insert(key, value);
+        let samples = self.samples.entry(key.clone()).or_default();
+        samples.push(value);
+        samples.sort_by(f64::total_cmp);
+        let median = samples.get(samples.len() / 2).copied();
+        self.values.insert(key, median.unwrap_or(value));
     }
 
     pub(crate) fn record_text(&mut self, key: &str, text: String) {

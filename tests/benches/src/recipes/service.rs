@@ -21,6 +21,8 @@ const README_TEMPLATE: &str = include_str!("readme.md.in");
 const ALL_LOADS: &str = "read write own-lock new-lock hot-lock semaphore counter put";
 const ZOOKEEPER_CLIENT: &str = "zookeeper-client";
 const PATH: &str = "/service";
+/// The rates of single runs differ by a factor of up to three, so the report shows medians.
+const RUNS: usize = 5;
 
 /// Replaces only this section of the report, and its table in the README.
 pub(crate) fn measure_and_report(options: &BenchOptions) -> Result<()> {
@@ -64,7 +66,9 @@ pub(crate) fn measure_section(
         AgentCommand::new(ZOOKEEPER_CLIENT, [build_zookeeper_client_agent(options)?]),
         AgentCommand::for_our_recipes()?,
     ];
-    for load in ALL_LOADS.split(' ') {
+    // The runs of one load are minutes apart, so a short disturbance changes only one of them.
+    let runs = if options.quick { 1 } else { RUNS };
+    for load in (0..runs).flat_map(|_| ALL_LOADS.split(' ')) {
         let name = format!("service-{load}");
         for agent in &agents {
             if agent.library == ZOOKEEPER_CLIENT && matches!(load, "semaphore" | "counter" | "put")
