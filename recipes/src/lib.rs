@@ -14,7 +14,7 @@
 //! }
 //! ```
 //!
-//! **[The guide](guide)** begins with [a first program](guide::first_program), and helps you to
+//! **[The guide](guide)** begins with [a tutorial](guide::tutorial), and helps you to
 //! [choose a recipe](guide#which-recipe-do-i-need).
 //!
 //! # Overview

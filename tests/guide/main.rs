@@ -12,6 +12,7 @@ use zk_client::{Client, ErrorKind};
 
 #[expect(
     dead_code,
+    unreachable_pub,
     unused_variables,
     clippy::disallowed_methods,
     clippy::print_stdout,
@@ -58,8 +59,11 @@ struct Effect {
 
 impl Effect {
     fn of_endless_example(page: &str, function: &str) -> Option<Self> {
-        let (path, text) = match (page.strip_prefix("docs/applications/")?, function) {
-            ("first-program.md", "main") => ("/reports/latest", "fencing token"),
+        let (path, text) = match (page.trim_start_matches("docs/applications/"), function) {
+            ("README.md", "main") => ("/jobs/mail/done", ""),
+            ("tutorial.md#2" | "tutorial.md#3", _) => ("/newsletter/count", "1"),
+            ("tutorial.md#4", _) => ("/newsletter/mail/done", ""),
+            ("tutorial.md#5" | "tutorial.md#6", _) => ("/newsletter/schedule", "succeeded"),
             ("elections.md", "compact_in_turn") => ("/compaction", ""),
             ("handlers.md", "follow_feeds") => ("/articles/news", "newest"),
             ("jobs.md", "resize_images") => ("/jobs/resize/done", ""),
