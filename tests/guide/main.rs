@@ -64,6 +64,8 @@ impl Effect {
             ("tutorial.md#2" | "tutorial.md#3", _) => ("/newsletter/count", "1"),
             ("tutorial.md#4", _) => ("/newsletter/mail/done", ""),
             ("tutorial.md#5" | "tutorial.md#6", _) => ("/newsletter/schedule", "succeeded"),
+            ("elections.md", "run_cleanup") => ("/elections/cleanup", ""),
+            ("elections.md", "run_export") => ("/elections/export", ""),
             ("elections.md", "compact_in_turn") => ("/compaction", ""),
             ("handlers.md", "follow_feeds") => ("/articles/news", "newest"),
             ("jobs.md", "resize_images") => ("/jobs/resize/done", ""),
