@@ -112,11 +112,12 @@ impl Error {
     }
 
     /// Whether the failed call may have had its effect. After [`Outcome::NotApplied`], you can
-    /// repeat the call without doing anything twice.
+    /// retry the call without doing anything twice.
     ///
-    /// A loss has an unknown outcome if it has interrupted work, as in
-    /// [`Term::run`](crate::Term::run). After [`NotConnected`](Self::NotConnected), the caller
-    /// holds nothing, although a [`TimeLease`](crate::TimeLease) may stay reserved for it.
+    /// If a loss has interrupted work, as in [`Term::run`](crate::Term::run), the outcome is
+    /// unknown, because the work may be partly done. After [`NotConnected`](Self::NotConnected),
+    /// the caller holds nothing, although a [`TimeLease`](crate::TimeLease) may stay reserved for
+    /// it.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         match self {
@@ -256,7 +257,7 @@ impl Lost {
     }
 }
 
-/// Two reports of one loss are equal, whichever calls have returned them.
+/// Two reports of the same loss are equal, even if different calls have returned them.
 impl PartialEq for Lost {
     fn eq(&self, other: &Self) -> bool {
         self.resource == other.resource && self.reason == other.reason && self.token == other.token
@@ -279,11 +280,13 @@ pub enum LossReason {
     /// Another client has deleted the znode.
     #[error("the znode was deleted")]
     Removed,
-    /// The duration of a [`TimeLease`](crate::TimeLease), or the time to work on an item, is over.
+    /// The duration of a [`TimeLease`](crate::TimeLease), or the timeout of the work on an item, is
+    /// over.
     #[error("its time is over")]
     TimeOver,
-    /// The holder has released the lock. This is not a loss. Only work that is still running
-    /// receives this reason.
+    /// The holder has released the lock. This is not a loss. Only
+    /// [`Term::ended`](crate::Term::ended) and work that was still running during the release
+    /// report this reason.
     #[error("the holder released it")]
     Released,
     /// Another member should get the item or task, or the work on it should stop. No other client

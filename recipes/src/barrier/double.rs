@@ -11,10 +11,10 @@
 //! protocol. If all members stop before that, "ready" stays. The next member then finds no other
 //! members and deletes it.
 //!
-//! A delete cannot name the round of "ready", so a late delete would hit the next round. A client
-//! therefore deletes "ready" only in one transaction with a znode that serves as a lock. This is
-//! the znode of the first member, or `<path>.zk-ready-lock` after all members of the round are
-//! gone. If a client cannot use that lock, it deletes "ready" without a lock, as Curator does.
+//! Each round uses the same name "ready", so a delete that arrives late would end the next round. A
+//! client therefore deletes "ready" only in one transaction with a znode that serves as a lock.
+//! This is the znode of the first member, or `<path>.zk-ready-lock` after all members of the round
+//! are gone. If a client cannot use that lock, it deletes "ready" without a lock, as Curator does.
 //!
 //! A round consists of the members whose znodes are older than "ready". A member that leaves waits
 //! only for these, because newer members wait for the next round.
@@ -41,15 +41,16 @@ use crate::support::removal::delete_unless_newer;
 /// The child that exists while a round is in progress.
 const READY_NODE: &str = "ready";
 
-/// The lock is beside the directory, because other libraries count each child as a member.
+/// The lock is a sibling of the directory and not a child, because other libraries count each child
+/// as a member.
 const LOCK_SUFFIX: &str = ".zk-ready-lock";
 
 /// A barrier for clients that begin and end some work together. It is compatible with Curator's
 /// `DistributedDoubleBarrier` and kazoo's `DoubleBarrier`.
 ///
-/// A member that is killed counts until its session expires, also beside its restarted process.
-/// After that, the next client that enters replaces it, and members that leave no longer wait for
-/// it. A client that arrives while the others are behind the barrier waits for the next round.
+/// [`enter`](Self::enter) returns when enough members have entered, and
+/// [`leave`](BarrierGuard::leave) when all have left. The members can use the barrier for any
+/// number of rounds. A client that arrives during a round waits for the next one.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -63,6 +64,35 @@ const LOCK_SUFFIX: &str = ".zk-ready-lock";
 /// tokio::try_join!(member(), member())?;
 /// # Ok(()) });
 /// ```
+///
+/// [The guide](crate::guide::barriers#start-and-finish-together) has a picture.
+///
+/// # Failures
+/// All waits continue after a lost connection. A member that has entered stays a member until
+/// [`valid_until`](Term::valid_until), as the holder of a lock does.
+///
+/// If the session expires while a client waits in `enter`, it enters again. If it expires during a
+/// round, the client is no longer a member: its [`Term`] reports the loss, its `leave` returns an
+/// error at once, and the others do not wait for it.
+///
+/// A member that is killed counts until its session expires. If its process restarts and enters
+/// before that, it counts twice, as with Curator, and the round begins with one member missing. [A
+/// lock for each member](crate::guide::barriers#restart-a-member-safely) prevents that.
+///
+/// # Znodes
+/// ```text
+/// <path>/_c_<uuid>-member    ephemeral; one for each member
+/// <path>/ready               exists during a round
+/// <path>.zk-ready-lock       ephemeral; exists while a client cleans up after a failed member
+/// ```
+///
+/// One member deletes `ready` at the end of a round. If that member fails, another client deletes
+/// `ready` while it holds `<path>.zk-ready-lock`. If the ACLs forbid that znode, or if `<path>` is
+/// `/`, the client deletes `ready` without this lock, as Curator does. A delete that arrives very
+/// late can then remove `ready` of the next round.
+///
+/// # Cost
+/// Each member lists all members, as with Curator.
 #[derive(Debug, Clone)]
 pub struct DoubleBarrier {
     lock_queue: LockQueue,
@@ -164,7 +194,8 @@ impl DoubleBarrier {
                 };
             }
 
-            // Another read could miss "ready", because kazoo deletes it when it begins to leave.
+            // Trust the event. Another read could miss "ready", because kazoo deletes it when it
+            // begins to leave.
             if let Some(Ok(WatchEvent::Created { .. })) = wait_for_event(created).await {
                 return Ok(Attempt::Done(true));
             }
@@ -275,7 +306,7 @@ async fn delete_ready_node_with_lock(
     ready: &str,
     began: Zxid,
 ) -> Result<Attempt<bool>> {
-    // Nothing is beside the root, so the lock would count as a member.
+    // The root has no siblings. The lock would be its child, and count as a member.
     if directory == "/" {
         return Ok(Attempt::Done(false));
     }
@@ -285,8 +316,8 @@ async fn delete_ready_node_with_lock(
         match zk.create(&*path, "").ephemeral().owned().await {
             Ok(lock) => end_round(lock, ready, began).await?,
             Err(error) if error.kind() == ErrorKind::NodeExists => {
-                // A persistent znode is not a lock. A lock from an earlier round remains if its
-                // owner may not delete it.
+                // Do not wait for a znode that may never go away: a persistent one, or the lock of
+                // an earlier round, whose owner may lack the permission to delete it.
                 let stat = zk.exists(&*path).await?;
                 if stat.is_some_and(|stat| stat.ephemeral_owner == 0 || stat.czxid < began) {
                     return Ok(Attempt::Done(false));

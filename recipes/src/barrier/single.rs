@@ -2,7 +2,8 @@
 //!
 //! The barrier is a persistent znode, so it outlives the client that has set it. A waiting client
 //! watches that znode. It first sends a sync, because a server that is behind the leader may not
-//! have the znode yet. For the same reason, no client passes on a read-only server.
+//! have the znode yet. For the same reason, a client that is connected to a read-only server keeps
+//! waiting.
 
 use std::time::Duration;
 
@@ -28,6 +29,15 @@ use crate::support::removal::delete_if_exists;
 /// barrier.remove().await?;
 /// # Ok(()) });
 /// ```
+///
+/// [The guide](crate::guide::barriers) shows how to use barriers.
+///
+/// # Failures
+/// The barrier stays set when the session of the client that has set it ends. A wait continues
+/// after a lost connection and after an expired session.
+///
+/// # Znodes
+/// The barrier is the persistent znode `<path>`.
 #[derive(Debug, Clone)]
 pub struct Barrier {
     zk: Handle,
@@ -57,7 +67,8 @@ impl Barrier {
         if stat.is_none_or(|stat| stat.cversion == 0) {
             return Ok(zk.ensure(&self.path).await?);
         }
-        // A parent of other znodes may be a container, which the servers would delete.
+        // This znode has had children, so it may be a container. The servers delete an empty
+        // container, which would remove the barrier. A permanent child prevents that.
         match zk.ensure(child_path(&self.path, KEEP_NODE)).await {
             Err(error) if error.kind() == ErrorKind::NoAuth => {
                 warn!(%error, "if the barrier is a container, the servers can remove it");

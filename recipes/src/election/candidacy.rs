@@ -1,11 +1,11 @@
 //! Runs a handler each time that a candidate leads. Both kinds of election use this.
 //!
 //! ```text
-//!  campaign ─► run the handler ─► release ─► pause ─┐
+//!  campaign ─► run the handler ─► release ─► delay ─┐
 //!      ▲────────────────────────────────────────────┘
 //! ```
 //!
-//! Each term has a new znode, at the end of the line. So it has a higher token, and the other
+//! Each term has a new znode, at the end of the queue. So it has a higher token, and the other
 //! candidates lead first.
 
 use std::time::Duration;

@@ -38,10 +38,6 @@ use crate::support::attempts::{RetryExt, TaskBackoff, with_timeout};
 /// directory, and the candidate with the oldest znode leads. The data of the znode is the
 /// candidate's id, which other clients can read.
 ///
-/// It is compatible with Curator's `LeaderLatch`. For Curator's `LeaderSelector`, use
-/// [`LeaderSelector`](crate::LeaderSelector). With [`Layout::Kazoo`](crate::Layout::Kazoo),
-/// it is compatible with kazoo's `Election` instead.
-///
 /// ```
 /// # use zk_recipes::*;
 /// # zk_testkit::run_example(async |zk, _| {
@@ -57,7 +53,38 @@ use crate::support::attempts::{RetryExt, TaskBackoff, with_timeout};
 /// # Ok(()) });
 /// ```
 ///
-/// [`campaign`](Self::campaign) and [`roles`](Self::roles) are the lower level.
+/// Most programs need only [`run`](Self::run). [`campaign`](Self::campaign) waits for a single
+/// term, and [`roles`](Self::roles) also reports when the candidate does not lead. [The
+/// guide](crate::guide::elections) has examples.
+///
+/// # Guarantees
+/// An election is a lock, and has the guarantees of a [`Mutex`](crate::Mutex). There is one leader
+/// at a time, and the candidates lead in the order in which they came.
+///
+/// # Failures
+/// If the connection is lost, the leader leads until [`valid_until`](Term::valid_until). If it
+/// reconnects later and its session has survived, the three calls differ:
+///
+/// - `run` campaigns again with a new znode, and so with a new token.
+/// - `roles` leads again with the same token.
+/// - A guard from `campaign` stays lost.
+///
+/// If the session expires or somebody deletes the leader's znode, the leadership is lost, and the
+/// next candidate leads. `run` and `roles` then campaign again.
+///
+/// After a release, the next candidate leads within a round trip or two. After a crash, it leads
+/// when the servers end the session: after the session timeout, or sooner with a [disconnect
+/// timeout](Term#with-a-disconnect-timeout).
+///
+/// # Znodes
+/// ```text
+/// <path>/_c_<uuid>-latch-<sequence>    ephemeral; its data is the candidate's id
+/// ```
+///
+/// # Compatibility
+/// The election is compatible with Curator's `LeaderLatch`. For Curator's `LeaderSelector`, use
+/// [`LeaderSelector`](crate::LeaderSelector). With [`Layout::Kazoo`](crate::Layout::Kazoo), it is
+/// compatible with kazoo's `Election` instead.
 #[derive(Debug, Clone)]
 pub struct LeaderLatch {
     candidacy: Candidacy,
@@ -110,7 +137,7 @@ impl LeaderLatch {
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for an invalid path. [`Error::Client`] if the client is closed.
-    /// After any other error, this logs a warning and tries again.
+    /// After any other error, this logs a warning and retries.
     ///
     /// # Cancel safety
     /// Dropping the future drops the handler without a grace, and then gives up the leadership.
@@ -167,7 +194,8 @@ impl LeaderLatch {
 
     /// Takes part in the election until the returned value is dropped. After a lost leadership, the
     /// candidate takes part again. A background task does this, so the candidate keeps its position
-    /// even if the caller rarely reads the roles.
+    /// even if the caller rarely reads the roles. It can therefore win while the caller is busy,
+    /// and nobody does the leader's work until the caller reads the next role.
     ///
     /// If a leader loses its connection but not its session, it keeps its znode. When the servers
     /// confirm the session, the candidate leads again with the same token.
@@ -319,14 +347,15 @@ async fn run_candidate(
             term: leading.term().observe(),
             status,
         };
-        // Only a release from now on concerns this term.
+        // Listen only from now on, so that an earlier call of `Roles::release` does not end this
+        // term.
         let released = release.notified();
         status.send_replace(CandidateStatus::Leader {
             term: leading.term().observe(),
             _lease: leading.session().lease(),
         });
         tokio::select! {
-            // A release also applies if the term is lost at the same time.
+            // If a release and a loss come together, the release wins, so the znode is not reused.
             biased;
             () = released => {
                 status.send_replace(CandidateStatus::Follower);
@@ -341,8 +370,9 @@ async fn run_candidate(
 }
 
 /// The roles of a candidate. As a stream, it begins with the current role and continues with every
-/// change. Several quick changes may appear as one. After an error of [`LeaderLatch::campaign`],
-/// the candidate pauses and tries again. The stream ends with the client.
+/// change. Several quick changes may appear as one. The stream reports the errors of
+/// [`LeaderLatch::campaign`], and the candidate then retries after a backoff. The stream ends when
+/// the client is closed.
 ///
 /// The candidate takes part until you drop this value. Dropping it also ends the work in
 /// [`Term::run`].

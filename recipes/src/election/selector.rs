@@ -15,10 +15,6 @@ use crate::lock::lock_queue::Participant;
 
 /// Runs some work each time this client becomes the leader.
 ///
-/// It is compatible with Curator's `LeaderSelector` and `InterProcessMutex`. With
-/// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `Election`
-/// instead.
-///
 /// ```
 /// # use zk_recipes::{election::*, *};
 /// # zk_testkit::run_example(async |zk, _| {
@@ -31,6 +27,19 @@ use crate::lock::lock_queue::Participant;
 /// }).await?;
 /// # Ok(()) });
 /// ```
+///
+/// It has the guarantees of a [`LeaderLatch`](crate::LeaderLatch), and the same `run`. Only the
+/// names of its znodes differ. [The guide](crate::guide::elections#take-turns) shows how to take
+/// turns with it.
+///
+/// # Znodes
+/// ```text
+/// <path>/_c_<uuid>-lock-<sequence>    ephemeral; its data is the candidate's id
+/// ```
+///
+/// # Compatibility
+/// The election is compatible with Curator's `LeaderSelector` and `InterProcessMutex`. With
+/// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `Election` instead.
 #[derive(Debug, Clone)]
 pub struct LeaderSelector {
     candidacy: Candidacy,

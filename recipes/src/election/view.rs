@@ -23,6 +23,22 @@ use crate::support::stream::named_stream;
 /// assert_eq!(leader.unwrap().id, "host-1");
 /// # Ok(()) });
 /// ```
+///
+/// It works with a [`LeaderLatch`](crate::LeaderLatch), a
+/// [`LeaderSelector`](crate::LeaderSelector), and the elections of Curator and kazoo. [The
+/// guide](crate::guide::elections#find-the-leader) has an example.
+///
+/// # Guarantees
+/// The view shows what one server knows, so it can show a leader that has just lost its leadership.
+/// After a crash and a restart, it can show your own id from the previous process. Only a guard
+/// proves that you lead.
+///
+/// # Failures
+/// Without a connection, the stream of [`leaders`](Self::leaders) waits. It continues after the
+/// next connection, even in a new session.
+///
+/// # Cost
+/// The view reads and watches only the leader's znode, however many candidates there are.
 #[derive(Debug, Clone)]
 pub struct LeaderView {
     zk: Handle,
@@ -32,7 +48,7 @@ pub struct LeaderView {
 named_stream! {
     /// The current leader and every change, including a changed id. Several quick changes may
     /// appear as one. The stream watches only the leader's znode, so other candidates cause no
-    /// traffic. After an error, it pauses and reads again. It ends with the client.
+    /// traffic. After an error, it retries with a backoff. It ends when the client is closed.
     Leaders => Result<Option<Participant>>
 }
 
@@ -107,7 +123,8 @@ impl LeaderView {
         let pages = || self.zk.child_pages(&*self.directory);
         let oldest = pages().max_count(OLDEST_CHILDREN_MAX).first_page_names();
         let mut page = oldest.optional().await?;
-        // A writer that has become a reader has a new znode with an old number.
+        // The oldest znodes need not include the first contender: a writer that has downgraded to a
+        // reader has a new znode with its old sequence number. So list again, by number.
         if let Some(oldest) = page.as_ref().filter(|page| !page.is_complete)
             && let Some(first) = ContenderQueue::new(&oldest.names).first()
         {

@@ -1,8 +1,8 @@
 //! The znodes by which a client holds a lock or something similar. One task watches each znode.
 //!
-//! The task ends the term when another client deletes the znode, or when the loss policy forbids a
-//! lost connection. A release ends the term before it deletes the znode. So the holder's work stops
-//! before another client can get the lock.
+//! The task ends the term when another client deletes the znode, or when the connection is lost and
+//! the policy is `OnSuspend`. A release ends the term before it deletes the znode. So the holder's
+//! work stops before another client can get the lock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,9 +105,9 @@ impl HeldNodes {
         }
     }
 
-    /// Creates and holds a znode whose name later holders use too. Its existence does not prove
-    /// that this client is the holder. So fences also check a marker, which is a znode with a
-    /// unique name.
+    /// Creates and holds a znode with a fixed name. Later holders use the same name, so the
+    /// existence of the znode does not prove that this client is the holder. So fences also check a
+    /// marker, which is a znode with a unique name.
     pub(crate) async fn with_fence_marker(
         resource: Resource,
         session: &SessionRef,
@@ -156,7 +156,8 @@ impl HeldNodes {
         self.nodes.swap_remove(0).node
     }
 
-    /// Moves the znodes into the result. This value then has the same term, but does not keep it.
+    /// Moves the znodes into the result. `self` still reports the state of the term, but dropping
+    /// it no longer releases anything.
     pub(crate) fn take_nodes(&mut self) -> Self {
         Self {
             term: self.term.observe(),

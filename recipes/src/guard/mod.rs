@@ -1,4 +1,4 @@
-//! Guards. A user who gets a lock or something similar holds it by a guard.
+//! Guards: the values that stand for a held lock, leadership, permit or other resource.
 
 pub(crate) mod held_nodes;
 pub(crate) mod lock_metrics;
@@ -13,7 +13,9 @@ use crate::error::Result;
 use crate::guard::term::Term;
 
 /// A value by which a client holds something: a lock, a leadership, a permit, a task or an item of
-/// a queue. Only generic code needs this trait, because each guard has a method of its own.
+/// a queue. Each guard dereferences to a [`Term`], which has most of its methods. Only generic code
+/// needs this trait, because each guard also has its own `release`. [The
+/// guide](crate::guide::guards) shows how to work with guards.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -29,7 +31,8 @@ use crate::guard::term::Term;
 /// ```
 pub trait Guard: Deref<Target = Term> + Send {
     /// Ends the term, and waits until other clients can get what this guard holds. An earlier loss
-    /// is not an error. A [`Delivery`](crate::queue::Delivery) returns its item without a pause.
+    /// is not an error. A [`Delivery`](crate::queue::Delivery) returns its item to the queue
+    /// without a backoff.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
@@ -87,8 +90,8 @@ macro_rules! guard {
     ($(#[$doc:meta])* $name:ident($($other:ty)?)) => {
         $(#[$doc])*
         ///
-        /// Dropping the guard releases it in the background. This works even if the connection is
-        /// lost. A guard is not `Clone`, but you can share it in an `Arc`.
+        /// Dropping the guard releases it in the background. This needs no runtime, and works even
+        /// if the connection is lost. A guard is `Send` but not `Clone`, so share it in an `Arc`.
         #[derive(Debug)]
         #[must_use = "dropping the guard releases it"]
         pub struct $name(pub(super) crate::guard::held_nodes::HeldNodes $(, $other)?);
@@ -108,8 +111,8 @@ macro_rules! guard {
         }
 
         impl $name {
-            /// Releases the guard and waits until its znodes are deleted. If the client lost the
-            /// lock earlier, this is not an error.
+            /// Releases the guard and waits until its znodes are deleted, or its session has ended.
+            /// If the client lost the lock earlier, this is not an error.
             ///
             /// # Errors
             /// A server refuses to delete a znode.

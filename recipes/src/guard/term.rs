@@ -3,13 +3,15 @@
 //! A term has one part for each znode on which it depends, and ends with the first part that ends.
 //! A term that has ended never begins again.
 //!
-//! Each part has a timer, which ends it with its validity or its session. The timer runs on a
-//! thread that never logs, because a blocked log must not leave two holders. After a pause of the
-//! process, the holder's work could run before the timer. So each query also compares the clock
-//! with the validity of the session, and ends the part itself.
+//! Each part has a timer, which ends the part when `valid_until` passes or the session ends. The
+//! timer runs on a thread that never logs, because a log call that blocks would delay the end, and
+//! there would be two holders. After a pause of the process, the holder's work could run before the
+//! timer. So each query also compares the clock with the validity of the session, and ends the part
+//! itself.
 //!
-//! A timer wakes that thread twice, and most locks are released within milliseconds. So the timer
-//! starts only when a task can wait for the end, or when the part has lasted for a while.
+//! Starting and stopping a timer each wake that thread, which is wasted on the many locks that are
+//! released within milliseconds. So the timer starts only when a task waits for the end of the
+//! term, or when the part has lasted for a while.
 
 use std::future::{pending, poll_fn};
 use std::iter;
@@ -40,13 +42,54 @@ use crate::support::attempts::RetryExt;
 use crate::support::clock::{now, wall_clock_now};
 
 /// Determines when a holder without a connection has lost the lock.
+/// [`LockOptions::loss`](crate::LockOptions::loss) sets it.
+///
+/// # Which failures a guard survives
+/// With the default policy, a guard survives a failure if the client reaches a working server again
+/// before [`valid_until`](Term::valid_until). The table shows the session timeout that is enough
+/// for each failure. It assumes the default settings of the servers, and no disconnect timeout. The
+/// client's default is 20 s. "Leader" and "follower" are the roles of the servers here.
+///
+/// | Failure | `zk-server` | Apache's server |
+/// |---|---|---|
+/// | A server is killed or restarts, and an election takes up to 1 s | 6 s | 6 s |
+/// | The client's server is a follower, and freezes or loses its network | 6 s | 6 s |
+/// | The client's server is a follower, and is isolated from the other servers | 6 s | 6 s |
+/// | The leader freezes, loses its network or is isolated | 6 s | 30 s |
+/// | The disks of all servers stall | over twice the stall | can be shorter |
+/// | The client reaches no quorum for a longer time | over twice that time | the same |
+///
+/// A silent leader affects the clients of all servers. `zk-server` replaces it in about 0.6 s,
+/// while Apache's servers need `syncLimit` × `tickTime` (10 s) and then an election. Stalled disks
+/// matter more with `zk-server`, because it answers a `sync` only after the earlier writes.
+///
+/// # How long an outage may last
+/// The client renews a guard by sending a `sync`. When it sends one, `valid_until` is normally half
+/// of the session timeout away. So a guard normally survives an outage of almost half the session
+/// timeout. The client waits for the reply for at most a quarter of the session timeout, and then
+/// tries another server. The remaining quarter is enough for four attempts to connect. It needs
+/// several, because a load balancer can choose the failed server again. Let the balancer check the
+/// health of the servers, or give the client all their addresses.
+///
+/// The margin is smaller for a short time after the client has connected, has acquired a guard, or
+/// has sent a single write. `valid_until` can then be only a fifth of the session timeout away,
+/// which is 4 s with the default. If the server becomes silent at such a moment, the client gives
+/// up on it after an eighth of the session timeout, and has time for two attempts to connect. So if
+/// a guard must survive an outage whenever it begins, choose a session timeout of more than five
+/// times the length of the outage.
+///
+/// # Slow ensembles
+/// On a slow ensemble, the client waits longer for replies and connections. The session timeout
+/// must then be ten times as long as a write takes. For example, with round trips of 300 ms and
+/// disks that need 1 s to sync, a write takes up to 3 s, so choose 30 s. With 10 s, guards would be
+/// lost there although nothing fails.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum LossPolicy {
     /// As soon as the connection is lost, as in Curator's default. No other client can have the
-    /// lock yet, but every short interruption ends the work. If the server has lost its leader, the
-    /// connection can outlast the session. In this case the lock is lost at
+    /// lock yet, but every short interruption ends the work. A server that has lost its leader can
+    /// keep the connection open although the session expires. So the lock is lost at the latest at
     /// [`valid_until`](Term::valid_until).
     OnSuspend,
     /// At [`valid_until`](Term::valid_until). No other client can get the lock before that time.
@@ -73,12 +116,72 @@ pub enum LossPolicy {
 /// guard.release().await?;
 /// # Ok(()) });
 /// ```
+///
+/// [The guide](crate::guide::guards) shows how to work with guards.
+///
+/// # Guarantees
+/// No other client can get the lock before [`valid_until`](Self::valid_until), unless somebody
+/// deletes the holder's znode. A term that has ended never begins again. The lock is lost when one
+/// of these happens, and [`LossReason`] says which:
+///
+/// - The session ends.
+/// - `valid_until` passes. [`LossPolicy`] can change this rule, and lists the failures that a guard
+///   survives.
+/// - Another client deletes the holder's znode.
+/// - The client can no longer watch that znode.
+///
+/// A paused process notices a loss too late, and the clock stands still while a machine is
+/// suspended. Only a fence protects you in these cases: [`commit`](Self::commit) for ZooKeeper, and
+/// the [`FencingToken`] for other systems.
+///
+/// # How the client renews a term
+/// A server answers pings even if it has lost contact with the ensemble's leader, and that leader
+/// may expire the session meanwhile. So a ping proves nothing. A client that holds or waits for a
+/// lock sends a `sync` instead, which the leader must answer, six times per session timeout.
+/// `valid_until` is one session timeout after the client *sent* the last request that the leader is
+/// known to have seen.
+///
+/// `zk-server` answers a `sync` only after a quorum has confirmed it. Apache's leader answers
+/// alone. If it is isolated together with the holder, it keeps answering until it steps down, which
+/// can be up to two ticks after the other servers have elected a new leader. With Apache's servers,
+/// choose a session timeout of at least six ticks to cover this case. That is 12 s with
+/// `tickTime=2000`.
+///
+/// # With a disconnect timeout
+/// A [disconnect timeout](zk_client::ClientConfig::disconnect_timeout) starts when the servers see
+/// that the client's side has closed the connection. A client that is still alive has this time to
+/// reconnect, and then has its whole session timeout again.
+///
+/// | Event | The lock is free after |
+/// |---|---|
+/// | The process is killed, or crashes | the disconnect timeout |
+/// | The machine loses its power or its network, or the process is paused | the session timeout |
+/// | The process is killed together with its server, or during an election | the session timeout |
+///
+/// There is still only one holder at a time, because `valid_until` is then at most one disconnect
+/// timeout after the last request that a server has answered. So a holder that gets no answer for
+/// that long loses the lock, even if its session survives.
+///
+/// An election among the servers costs no locks, and neither does the graceful restart of a server.
+/// If a server is killed, its clients must reach another one within the disconnect timeout. If the
+/// ensemble's leader dies silently, answers are delayed by about 0.6 s, so choose at least 2 s to
+/// survive that. The minimum is a quarter of the servers' `tickTime`.
+///
+/// The client's server and the ensemble's leader must both be `zk-server`, because Apache's server
+/// ignores the setting (ADR 16). In a configuration file it is `disconnect_timeout`, and the
+/// commands `zk lock` and `zk elect` have `--disconnect-timeout`.
+///
+/// # Metrics
+/// With the feature `metrics`, locks and elections report [the metrics of this crate](crate). If
+/// `zk_recipes_wait_seconds` grows, the holders are slow or there are many contenders. If
+/// `zk_recipes_losses_total` grows, look at `zk_client_sessions_ended_total`, and for pauses of the
+/// process.
 #[derive(Debug)]
 pub struct Term {
     first_part: Arc<NodeTerm>,
     /// The other parts of a term that depends on several znodes.
     other_parts: Vec<Arc<NodeTerm>>,
-    /// Cancelled when any part ends. It exists only if the application has requested a token.
+    /// Cancelled when any part ends. The first call of `cancellation_token` creates it.
     ended: Arc<OnceLock<CancellationToken>>,
 }
 
@@ -93,7 +196,7 @@ pub(crate) struct NodeTerm {
     fence: TxnOp,
     /// The end of the term, if it does not depend on the session.
     fixed_deadline: Option<FixedDeadline>,
-    /// The time at which the term ends although its session lives.
+    /// When the timeout of the work ends the term, even if its session is still alive.
     time_limit: Mutex<Option<Instant>>,
     timer_start: Once,
     state: Mutex<TermState>,
@@ -101,7 +204,7 @@ pub(crate) struct NodeTerm {
     is_end_planned: AtomicBool,
     /// Notifies all waiting tasks when the state changes, or when the end is planned.
     changed: Notify,
-    /// The tokens of the terms that depend on this part.
+    /// The cancellation tokens of the terms that depend on this part.
     dependents: Mutex<Vec<CancellationToken>>,
     /// The span in which a loss is logged. `None` after the end.
     span: Mutex<Option<Span>>,
@@ -118,8 +221,9 @@ enum TermState {
 }
 
 impl Term {
-    /// Begins a term. The caller [starts the timer](NodeTerm::ensure_timer) if the term lasts, so
-    /// that the log and the metrics show a loss for which no task waits.
+    /// Begins a term. If the term lasts for more than a moment, the caller must [start the
+    /// timer](NodeTerm::ensure_timer). Otherwise the log and the metrics would miss a loss while no
+    /// task waits for one.
     pub(crate) fn begin(part: Arc<NodeTerm>) -> Self {
         Self {
             first_part: part,
@@ -132,8 +236,8 @@ impl Term {
         iter::once(&self.first_part).chain(&self.other_parts)
     }
 
-    /// Returns another value with the same information, for example for a task or a struct. The
-    /// other value does not keep the lock. Only the guard does.
+    /// Returns a second `Term` that reports the same state, for example to move it into a task or a
+    /// struct. It does not keep the lock: the lock is still released when the guard is dropped.
     #[must_use]
     pub fn observe(&self) -> Self {
         Self {
@@ -144,7 +248,8 @@ impl Term {
     }
 
     /// Returns a term that ends when either of the two terms ends. Its token is the larger of the
-    /// two tokens. A service that only one of the locks protects needs the token of that lock.
+    /// two tokens. To fence a system that only one of the two locks protects, use the token of that
+    /// lock instead.
     #[must_use]
     pub fn and(&self, other: &Self) -> Self {
         let mut both = self.observe();
@@ -159,17 +264,17 @@ impl Term {
         &self.first_part.path
     }
 
-    /// The session in which the client has created the holder's znode. Its requests fail after it
-    /// has ended, instead of continuing in the next session. `None` after a loss or a release, so
-    /// that a stored term does not keep the client alive. For a term from [`and`](Self::and), this
-    /// is the session of the first term.
+    /// The session in which the client has created the holder's znode. Requests that you send
+    /// through it fail once this session has ended, while those of a `Client` would continue in the
+    /// next session. `None` after a loss or a release, so that a stored term does not keep the
+    /// client alive. For a term from [`and`](Self::and), this is the session of the first term.
     #[must_use]
     pub fn session(&self) -> Option<SessionRef> {
         let session = self.first_part.session().filter(|_| self.is_held())?;
         Some(session.to_application_session())
     }
 
-    /// The fencing token. Send it with each write to another system.
+    /// The fencing token. Send it with each write to another system, as [`FencingToken`] describes.
     #[must_use]
     pub fn token(&self) -> FencingToken {
         let tokens = self.other_parts.iter().map(|part| part.token);
@@ -227,9 +332,9 @@ impl Term {
         first_end
     }
 
-    /// Waits until the work should stop: a recipe's `run` plans to end this term, for a shutdown or
-    /// a rebalance. The handler then has the recipe's `shutdown_grace` to finish, and the term
-    /// stays held meanwhile. This also returns when the term has ended.
+    /// Waits until a recipe's `run` asks the handler to stop, because of a graceful shutdown or a
+    /// rebalance. The handler then has the recipe's `shutdown_grace` to finish, and the term stays
+    /// held meanwhile. This also returns when the term has ended.
     ///
     /// ```
     /// # use {std::time::Duration, zk_recipes::{JobError, Term}};
@@ -252,11 +357,13 @@ impl Term {
 
     /// Returns a token that is cancelled when the lock is lost or released, for spawned tasks.
     /// Cancelling it does not release the lock. After a pause of the process, the token can be
-    /// cancelled a moment late. [`is_held`](Self::is_held) also reads the clock.
+    /// cancelled a moment late. [`is_held`](Self::is_held) has no such delay, because it reads the
+    /// clock.
     #[must_use]
     pub fn cancellation_token(&self) -> CancellationToken {
         let ended = self.ended.get_or_init(|| {
-            // A client cancels the token of its session before it sends the request to close it.
+            // Derive the token from that of the session. A closing client cancels that one before
+            // it sends the request to close, so tasks stop before the lock is free.
             let mut parts = self.node_terms();
             let part = parts.find(|part| part.fixed_deadline.is_none());
             let ended = match part.and_then(|part| part.session()) {
@@ -402,8 +509,8 @@ impl Term {
         None
     }
 
-    /// Why a server refused a write of the holder. This client may not know the loss yet. In this
-    /// case the reason is [`LossReason::Removed`].
+    /// Returns the loss to report after a server has refused a fenced write. If this client has not
+    /// noticed a loss yet, the reason is [`LossReason::Removed`].
     pub(crate) fn rejected_write_loss(&self) -> Lost {
         self.loss().unwrap_or(self.to_lost(LossReason::Removed))
     }
@@ -422,10 +529,10 @@ impl Term {
         }
     }
 
-    /// Ends the term at this time, although its session lives.
+    /// Sets a timeout: the term ends at `limit`, even if its session is still alive.
     pub(crate) fn set_time_limit(&self, limit: Instant) {
         *self.first_part.time_limit() = Some(limit);
-        // The first timer may sleep beyond the limit.
+        // A timer that is already running may sleep beyond the new limit, so start another one.
         self.first_part.start_timer();
     }
 
@@ -440,7 +547,7 @@ impl Term {
         }
     }
 
-    /// Waits until the time limit has passed. The holder may extend it meanwhile.
+    /// Waits until the timeout of the work has passed. The holder may extend it meanwhile.
     pub(crate) async fn wait_for_time_limit(&self) {
         loop {
             let limit = *self.first_part.time_limit();
@@ -539,7 +646,8 @@ impl NodeTerm {
         }
     }
 
-    /// Replaces the fence, for a znode that lasts for several terms.
+    /// Replaces the fence. This is for a znode that outlasts its holder, so that its existence does
+    /// not prove who holds it.
     pub(crate) fn with_fence(mut self, fence: TxnOp) -> Self {
         self.fence = fence;
         self
@@ -694,7 +802,8 @@ impl NodeTerm {
         }
     }
 
-    /// Ends the part if it has not ended yet. Only a release logs on the caller's thread.
+    /// Ends the part if it has not ended yet. A loss is logged by a spawned task, because the
+    /// caller may be the timer thread, which must never block.
     pub(crate) fn end(&self, reason: LossReason) {
         let mut state = self.state();
         let TermState::Held(session) = &*state else {

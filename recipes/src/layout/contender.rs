@@ -14,8 +14,9 @@
 //! └─ protection ─┘└label─┘└─ sequence ─┘
 //! ```
 //!
-//! The protection is optional, and each protection can precede each label. This module only
-//! computes results from names. It sends no requests.
+//! The protection is a unique prefix by which a client finds its znode after a lost reply. It is
+//! optional, and each form of it can precede each label. This module only computes results from
+//! names. It sends no requests.
 
 use std::cmp::Ordering;
 
@@ -26,9 +27,10 @@ use super::MANY_PERMITS_PREFIX;
 /// The name of the record that kazoo's leases keep next to their lock.
 pub(crate) const LEASE_HOLDER: &str = "lease_holder";
 
-/// The library whose names the contenders use. All clients of a lock or election must use
-/// the same layout, because Curator and kazoo do not recognise each other's names.
-/// `LockOptions::layout` sets it, and a configuration file names it in lower case.
+/// The library whose names the contenders use. All clients of a lock or election must use the same
+/// layout, because kazoo ignores the names of Curator, and Curator sorts those of kazoo in the
+/// wrong order. Otherwise two clients can hold the lock at once. `LockOptions::layout` sets it, and
+/// a configuration file names it in lower case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]

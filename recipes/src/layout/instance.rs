@@ -110,7 +110,7 @@ impl UriSpec {
     }
 }
 
-/// Reads a port. A number that is no port counts as missing.
+/// Reads a port. A number outside the range of ports counts as missing.
 fn read_port<'de, D: Deserializer<'de>>(json: D) -> Result<Option<u16>, D::Error> {
     let number = Option::<i64>::deserialize(json)?;
     Ok(number.and_then(|number| number.try_into().ok()))

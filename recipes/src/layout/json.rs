@@ -14,7 +14,8 @@ use zk_client::CodecError;
 
 use crate::error::Result;
 
-/// Reads a variant without fields. `null`, or a variant of a later release, counts as the default.
+/// Reads an enum whose variants have no fields. `null`, or a variant of a later release, counts as
+/// the default.
 pub(crate) fn read_variant_or_default<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(
     json: D,
 ) -> Result<T, D::Error> {

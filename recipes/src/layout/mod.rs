@@ -35,7 +35,8 @@ pub(crate) fn child_path(directory: &str, name: &str) -> String {
     [directory, separator, name].concat()
 }
 
-/// Whether a child is bookkeeping of client or recipes, and so no item, member or contender.
+/// Whether the client or a recipe has created this child for its own bookkeeping. Such a child is
+/// not an item, a member or a contender.
 pub(crate) fn is_reserved_name(name: &str) -> bool {
     name.starts_with(".zk-")
 }

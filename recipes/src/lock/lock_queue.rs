@@ -12,13 +12,13 @@
 //! If the reply to the create is lost, the client finds out whether the znode exists. If the caller
 //! stops waiting, the client deletes the znode ([`zk_client::ops::Create::owned`]).
 //!
-//! A contender sends the first list directly behind the create, so it gets a free lock in one round
-//! trip. Each contender watches only the last contender that excludes it. So a release wakes one
-//! client, or all readers that waited for a writer.
+//! A contender requests the list of children right after its create, without waiting for the reply,
+//! so it gets a free lock in one round trip. Each contender watches only the last contender that
+//! excludes it. So a release wakes one client, or all readers that waited for a writer.
 //!
 //! A list need not contain all contenders: `zk-server` returns one page with the contender and its
-//! nearest predecessors. A predecessor in that page is a reason to wait. Only a complete page or
-//! the list of all children proves that the contender is first.
+//! nearest predecessors. If that page has a predecessor that excludes the contender, it waits. Only
+//! a complete page or the list of all children proves that the contender is first.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -221,8 +221,8 @@ impl LockQueue {
         .await
     }
 
-    /// Lists a contender and those before it. Until the reply to the create, `name` is only a
-    /// label. The page then ends with the newest child.
+    /// Lists a contender and those before it. Before the reply to the create, the full name is
+    /// unknown, and the caller passes only the label. The page then ends with the newest child.
     fn list_predecessors(&self, zk: &Handle, name: &str) -> Pending<PageNames> {
         let pages = zk.child_pages(&*self.directory);
         // Any number of readers can be between a reader and the writer that excludes it.
@@ -283,7 +283,8 @@ pub(crate) async fn create_if_held(
             Ok(node) => Ok(Attempt::Done(Some(node))),
             Err(error) => match (error.kind(), error.txn_index()) {
                 (ErrorKind::NoNode, Some(index)) if index < fence.len() => Ok(Attempt::Done(None)),
-                // Another client has deleted the new znode. The fence decides again.
+                // Another client has deleted the new znode. Retry: the fence then shows whether
+                // this client still has its own znode.
                 (ErrorKind::NoNode, None) => Ok(Attempt::Conflict),
                 (ErrorKind::SessionEnded(_), _) => Ok(Attempt::Done(None)),
                 _ => Err(error.into()),
@@ -293,8 +294,10 @@ pub(crate) async fn create_if_held(
     .await
 }
 
-/// With more unanswered requests, a contender lists only after its create. Otherwise each call that
-/// gives up during a stall would receive all other contenders from a server without pages.
+/// With this many unanswered requests, a contender waits for the reply to its create before it
+/// lists the children. While a server stalls, many calls can time out and leave their requests
+/// behind. A server that cannot return pages would later answer each of them with the list of all
+/// contenders.
 const PREFETCH_IN_FLIGHT_MAX: usize = 64;
 
 /// The sequence numbers that cannot overflow while a client holds a znode.
@@ -337,12 +340,12 @@ pub(crate) async fn wait_for_children<F: Future<Output = Result<bool>>>(
 #[derive(Debug)]
 pub(crate) struct LockWaiter<'a> {
     lock_queue: &'a LockQueue,
-    /// Its session repeats requests until they are answered.
+    /// The contender's znode. Its session retries requests until they are answered.
     node: OwnedNode,
     /// Keeps the session's validity renewed, so that the client may hold the lock as soon as it is
     /// first.
     lease: Lease,
-    /// The reply to the list that was sent directly behind the create.
+    /// The pending reply to the list request that was sent together with the create.
     prefetched_children: Option<Pending<PageNames>>,
     /// The page of the last read of the position, with the zxid of its reply.
     last_page: Option<(PageNames, Zxid)>,
@@ -384,7 +387,8 @@ impl<'a> LockWaiter<'a> {
 
     /// Waits until the position may have changed. The end of the session is such a change.
     pub(crate) async fn wait_for_predecessor(&mut self, path: &str) -> Result<()> {
-        // A page of Apache's server has all contenders, so a waiter does not keep it.
+        // Free the page during the wait. It can be large, because Apache's server returns all
+        // contenders.
         self.last_page = None;
         let session = self.node.session();
         match wait_for_removal(session, path).await {
@@ -492,8 +496,9 @@ impl<'a> LockWaiter<'a> {
         })
     }
 
-    /// Returns the list that was sent ahead. Returns `None` if the list does not contain
-    /// this client's znode: the list can precede the create, or show only later contenders.
+    /// Returns the list that was requested together with the create. Returns `None` if it lacks
+    /// this client's znode. That happens if the server made the list before the create succeeded,
+    /// or if the page has only later contenders.
     async fn take_prefetched_children(&mut self) -> Option<(PageNames, Zxid)> {
         let reply = self.prefetched_children.take()?;
         // After an error, the caller lists the children again and reports the error of that

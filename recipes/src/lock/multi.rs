@@ -33,6 +33,13 @@ use crate::support::attempts::{while_connected, with_timeout};
 /// guard.release().await?;
 /// # Ok(()) });
 /// ```
+///
+/// [The guide](crate::guide::locks#lock-several-things-at-once) shows when to use it.
+///
+/// # Guarantees
+/// A call returns with all of the locks or with none, and the guard reports a loss as soon as one
+/// of them is lost. Each lock is an ordinary [`Mutex`](crate::Mutex), with the same znodes, cost
+/// and compatibility. Each has [its own fencing token](MultiLockGuard::token_of).
 #[derive(Debug, Clone)]
 pub struct MultiLock(Vec<LockQueue>);
 

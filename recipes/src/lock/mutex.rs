@@ -22,15 +22,6 @@ use crate::support::attempts::with_timeout;
 ///
 /// The lock is not reentrant: a second `lock()` waits for the first guard, also in the same task.
 ///
-/// It is compatible with Curator's `InterProcessMutex`, `LeaderSelector` and read-write locks, with
-/// the locks of go-zookeeper, and with ZooKeeper's `WriteLock`. With
-/// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `Lock` and
-/// `Election` instead.
-///
-/// With a [`Client`](zk_client::Client), the wait survives an expired session: the client queues
-/// again in the next session. With a [`SessionRef`](zk_client::SessionRef), the wait fails when
-/// that session ends.
-///
 /// ```
 /// # use zk_recipes::*;
 /// # zk_testkit::run_example(async |zk, _| {
@@ -40,6 +31,56 @@ use crate::support::attempts::with_timeout;
 /// guard.release().await?;
 /// # Ok(()) });
 /// ```
+///
+/// [The guide](crate::guide::locks) shows how to use locks.
+///
+/// # Guarantees
+/// The lock has one holder at a time, and clients get it in the order of their requests.
+/// [`Term`](crate::Term) says exactly when a holder has lost it.
+///
+/// # Failures
+/// If the connection is lost, the holder keeps the lock until
+/// [`valid_until`](crate::Term::valid_until), and waiting clients keep their positions. If the
+/// session expires or somebody deletes the client's znode, a holder has lost the lock, and a
+/// waiting client queues again at the end.
+///
+/// A wait survives an expired session only if you have created the lock with a
+/// [`Client`](zk_client::Client). With a [`SessionRef`](zk_client::SessionRef), it fails when that
+/// session ends.
+///
+/// # Znodes
+/// ```text
+/// <path>/_c_<uuid>-lock-<sequence>    ephemeral; one for each holder or waiting client
+/// ```
+///
+/// The client creates missing directories as containers, which the servers delete once they are
+/// empty. [`LockOptions::parents`] changes that.
+///
+/// # Cost
+/// Taking a free lock is one write and one round trip, and so is its release. A release wakes only
+/// the next client.
+///
+/// # One lock for each key
+/// The lock of a new key costs two more writes: the client creates the directory, and the
+/// ensemble's leader deletes it later. As long as the keys below one parent keep being new, the
+/// client creates the directory and its own znode in one round trip.
+///
+/// `zk-server` deletes empty directories as fast as they appear. Apache's server deletes at most
+/// 10,000 per minute, so more new keys than that fill its tree. There, raise the system property
+/// `znode.container.maxPerMinute` and lower `znode.container.checkIntervalMs`, or hash the keys to
+/// a fixed number of locks.
+///
+/// A call that is cancelled on a new key can leave an empty directory for ever, because the servers
+/// delete only containers that have had a child. To delete such directories too, set the system
+/// property `znode.container.maxNeverUsedIntervalMs` on all servers, for example to an hour. It is
+/// off by default, as in Apache's server, because it affects all applications: one that has created
+/// a container in advance, perhaps with an ACL, would lose that container.
+///
+/// # Compatibility
+/// The lock is compatible with Curator's `InterProcessMutex`, `LeaderSelector` and read-write
+/// locks, with the locks of go-zookeeper, and with ZooKeeper's `WriteLock`. With
+/// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `Lock` and `Election`
+/// instead.
 #[derive(Debug, Clone)]
 pub struct Mutex(LockQueue);
 
@@ -86,6 +127,10 @@ impl Mutex {
     }
 
     /// Waits for the lock, but at most for `timeout`. Returns `None` if that time has passed.
+    ///
+    /// If the server has become silent, the client needs up to two thirds of the session timeout to
+    /// notice. Until then it counts as connected, so this returns `None` and not an error. The same
+    /// holds for the `*_timeout` functions of all other recipes.
     ///
     /// # Errors
     /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no

@@ -56,8 +56,8 @@ impl LockOptions {
         self
     }
 
-    /// Sets when a holder without a connection has lost the lock. Default: shortly before another
-    /// client can get it.
+    /// Sets when a holder without a connection has lost the lock. Default:
+    /// [`LossPolicy::LeaseDeadline`], which is shortly before another client can get it.
     pub fn loss(mut self, loss: LossPolicy) -> Self {
         self.loss = loss;
         self

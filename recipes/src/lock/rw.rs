@@ -4,9 +4,10 @@
 //! writer waits for all earlier znodes, and a reader only for earlier writers. So a steady flow of
 //! readers cannot starve a writer.
 //!
-//! A holder changes its kind by creating a second znode with the same sequence number. It keeps its
-//! position, so no writer comes in between. An upgradable reader begins as a writer. This excludes
-//! a second upgradable reader, with which it would deadlock.
+//! A holder upgrades or downgrades by creating a second znode with the same sequence number. It
+//! keeps its position, so no writer comes in between. An upgradable reader begins as a writer. So
+//! there is never a second upgradable reader: two of them would deadlock, each waiting for the
+//! other to stop reading.
 
 use std::time::Duration;
 
@@ -21,12 +22,8 @@ use crate::lock::options::LockOptions;
 use crate::support::attempts::{while_connected, with_timeout};
 
 /// A fair lock that either many readers or one writer can hold. Readers that arrive after a waiting
-/// writer wait behind it. Fencing tokens grow from writer to writer. Do not compare them with the
-/// tokens of readers.
-///
-/// It is compatible with Curator's `InterProcessReadWriteLock`. With
-/// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `ReadLock` and
-/// `WriteLock` instead.
+/// writer wait behind it. Fencing tokens grow from writer to writer. A reader [must not raise a
+/// fence](crate::FencingToken#which-guards-can-fence).
 ///
 /// The lock is not reentrant: a second call can wait for the first guard, also in the same task.
 ///
@@ -46,6 +43,26 @@ use crate::support::attempts::{while_connected, with_timeout};
 /// writer.release().await?;
 /// # Ok(()) });
 /// ```
+///
+/// [The guide](crate::guide::locks#let-many-read-while-one-writes) shows when to use it. It behaves
+/// as a [`Mutex`](crate::Mutex) does after a lost connection or an expired session.
+///
+/// # Znodes
+/// ```text
+/// <path>/_c_<uuid>-__READ__<sequence>    a reader
+/// <path>/_c_<uuid>-__WRIT__<sequence>    a writer
+/// ```
+///
+/// # Cost
+/// A free lock takes one round trip, and its release another one. A waiting client watches only the
+/// last znode before its own that excludes it. So a release wakes one writer, or all readers that
+/// the writer has kept waiting. A reader lists all contenders, because any number of other readers
+/// can stand between it and the writer that it must wait for.
+///
+/// # Compatibility
+/// The lock is compatible with Curator's `InterProcessReadWriteLock`. With
+/// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `ReadLock` and
+/// `WriteLock` instead.
 #[derive(Debug, Clone)]
 pub struct RwLock(LockQueue);
 
@@ -267,8 +284,8 @@ impl WriteGuard {
             .create_at_same_position(&writer, LockKind::Read)
             .await?;
         let reader = reader.map(|reader| reader.start_hold_timer("read"));
-        // If there is no znode for the reader, the writer's znode stays. It excludes all other
-        // clients, which is also safe.
+        // Near the overflow of the sequence numbers, no znode can be created at the same position.
+        // The writer's znode then stays. It excludes all other clients, which is also safe.
         Ok(UpgradableGuard(reader.unwrap_or(writer), lock_queue))
     }
 }

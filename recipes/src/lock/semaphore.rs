@@ -5,7 +5,7 @@
 //! first joins a queue. It lists the earlier contenders, and then counts the leases. If a permit
 //! remains after one for each earlier contender, it exchanges its contender for a lease in one
 //! transaction. Otherwise it waits. The first contender holds the *queue lock*, and only it watches
-//! the leases. No client passes a contender that needs several permits.
+//! the leases. No client overtakes a contender that needs several permits.
 //!
 //! # Why the limit holds
 //!
@@ -44,10 +44,12 @@ use crate::support::attempts::{RetryExt, wait_for_event, while_connected, with_t
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Limit {
-    /// This number. All clients must use the same number.
+    /// This number. All clients must use the same number. While they differ, for example during a
+    /// rolling deployment, the highest one applies.
     Fixed(u32),
-    /// The data of the semaphore's own znode contains the number as text. kazoo stores it there.
-    /// When the number changes, all clients use the new one.
+    /// The data of the semaphore's own znode contains the number as text, such as `5`. kazoo stores
+    /// it there. Create that znode before the first call. When the number changes, all clients use
+    /// the new one.
     Stored,
     /// The znode at this path contains the number in four bytes, as Curator's `SharedCount` writes
     /// it. When the number changes, all clients use the new one.
@@ -61,12 +63,8 @@ impl From<u32> for Limit {
 }
 
 /// A semaphore. At most as many clients as its limit have a permit at the same time. The order of
-/// the clients is not strict: a client passes earlier ones if enough permits remain for them.
-///
-/// It is compatible with Curator's `InterProcessSemaphoreV2`. With
-/// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `Semaphore`
-/// instead. A client holds a lock while it waits for a free permit, so only one client at a time
-/// watches the permits.
+/// the clients is not strict: a client can overtake earlier ones if enough permits remain for them
+/// too.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -76,6 +74,36 @@ impl From<u32> for Limit {
 /// permit.release().await?;
 /// # Ok(()) });
 /// ```
+///
+/// [The guide](crate::guide::locks#limit-calls-across-the-fleet) shows how to limit calls with it.
+///
+/// # Failures
+/// A permit is lost in the same cases as a [`Mutex`](crate::Mutex). A paused process notices that
+/// late, and [no fence](crate::FencingToken#which-guards-can-fence) can enforce the limit then.
+///
+/// # Znodes
+/// ```text
+/// <path>/locks/_c_<uuid>-lock-<sequence>      a client that waits
+/// <path>/leases/_c_<uuid>-lease-<sequence>    a permit that is taken
+/// ```
+///
+/// # Cost
+/// One permit costs three writes: the client joins the queue, exchanges its place for the permit,
+/// and releases the permit.
+///
+/// A client does not wait for the earlier ones if there are enough free permits for the whole
+/// queue. It checks that when it arrives, and again when its predecessor leaves. For this check it
+/// lists the queue, but only counts the holders. It does wait for its turn if an earlier client
+/// needs several permits, or if more than 1,024 clients wait.
+///
+/// While all permits are taken, only the first waiting client lists and watches the holders. Each
+/// other client watches its predecessor, as for a lock.
+///
+/// # Compatibility
+/// The semaphore is compatible with Curator's `InterProcessSemaphoreV2`. With
+/// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `Semaphore` instead. The
+/// two layouts keep their permits in different directories. If clients mix them, each layout gives
+/// out the whole limit, and no client can notice that.
 #[derive(Debug, Clone)]
 pub struct Semaphore {
     /// The clients that wait for permits.
@@ -270,8 +298,9 @@ impl Semaphore {
         self.exchange_for_permits(own_node, count).await
     }
 
-    /// Like [`has_spare_permits`](Self::has_spare_permits), but prefers the page that the waiter
-    /// has just read. So the hand-overs of a full semaphore never list the whole queue.
+    /// Like [`has_spare_permits`](Self::has_spare_permits), but decides from the page of contenders
+    /// that the waiter has just read, if that is enough. So while the semaphore is full, passing a
+    /// permit to the next client never lists the whole queue.
     async fn may_proceed(
         &self,
         waiter: &LockWaiter<'_>,
@@ -287,7 +316,8 @@ impl Semaphore {
         let Some(earlier) = count_earlier_contenders(&queue, waiter.node()) else {
             return Ok(false);
         };
-        // After a lost connection, the count can be older than the page.
+        // The leases must have been counted after the page was read. After a lost connection, the
+        // two replies can be in the other order.
         if page.is_complete && queue.is_certain() && *page_zxid <= estimate.zxid {
             return Ok(earlier <= spare);
         }
@@ -296,7 +326,8 @@ impl Semaphore {
             return Ok(false);
         }
 
-        // Usually permits remain for the later contenders too, so the order needs no parsing.
+        // Usually there are enough permits for all contenders, even the later ones. Their order
+        // then does not matter, which saves parsing and sorting the names.
         let zk = waiter.node().session();
         let names = list_children(zk, &self.queue.directory).await?;
         let has_many = names.iter().any(|name| name.contains(MANY_PERMITS_PREFIX));
@@ -332,7 +363,8 @@ impl Semaphore {
     }
 
     /// Exchanges a contender for permits. One transaction deletes it and creates the last permit.
-    /// So the next client waits for only one write, and a lost contender gives no permits.
+    /// So the next client waits for only one write, and a client whose contender znode is gone gets
+    /// no permits.
     async fn exchange_for_permits(
         &self,
         contender: OwnedNode,
@@ -376,7 +408,8 @@ impl Semaphore {
         }
     }
 
-    /// Counts the leases without a list. A child that is not a lease makes the result too low.
+    /// Estimates the free permits from the number of children, without listing them. A child that
+    /// is not a lease counts as one, so the result can be too low, but never too high.
     async fn estimate_free_permits(&self, zk: &Handle) -> Result<FreePermits> {
         let leases = zk
             .until_answered()
@@ -390,8 +423,8 @@ impl Semaphore {
         Ok(FreePermits { count, zxid })
     }
 
-    /// Returns the number of free permits. Adds watches that end when the number may change to
-    /// `watches`, if the caller passes them.
+    /// Returns the number of free permits. If the caller passes `watches`, this adds watches to it
+    /// that fire when the number may have changed.
     async fn count_free_permits(
         &self,
         zk: &Handle,
@@ -414,7 +447,8 @@ impl Semaphore {
         Ok(limit.saturating_sub(u32::try_from(taken).unwrap_or(u32::MAX)))
     }
 
-    /// Returns the number of all permits. Adds a watch of its znode to `watches`, if both exist.
+    /// Returns the limit. If it is stored in a znode and the caller passes `watches`, this adds a
+    /// watch of that znode.
     async fn read_limit(&self, zk: &Handle, watches: Option<&mut Vec<OneShot>>) -> Result<u32> {
         let path = match &self.limit {
             Limit::Fixed(limit) => return Ok(*limit),
@@ -448,7 +482,7 @@ struct FreePermits {
     zxid: Zxid,
 }
 
-/// Returns `None` if a contender before `own_node` needs several permits.
+/// Counts the contenders before `own_node`. Returns `None` if one of them needs several permits.
 fn count_earlier_contenders(queue: &ContenderQueue<'_>, own_node: &OwnedNode) -> Option<u32> {
     let own_name = own_node.created().name();
     let names = queue.contenders().iter().map(|contender| contender.name());
@@ -472,7 +506,8 @@ fn parse_binary_limit(data: &[u8]) -> Option<u32> {
     u32::try_from(i32::from_be_bytes(bytes)).ok()
 }
 
-/// In a longer queue, a waiter does not list the contenders to pass them. A list has 60 KB then.
+/// If the queue is longer than this, a waiter does not try to overtake, because it would have to
+/// list all contenders. At this length, the list has about 60 KB.
 const LISTED_CONTENDERS_MAX: u32 = 1024;
 
 /// The names of Curator's leases begin with this text. The sequence number follows.

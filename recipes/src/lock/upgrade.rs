@@ -18,8 +18,10 @@ impl LockQueue {
     ///   WRIT own, READ own, WRIT b, READ c, WRIT barrier  b was always there, so c still waits
     /// ```
     ///
-    /// If `b` has left, `c` may have started to read before it could see this client's writer
-    /// znode. This client then deletes that znode. Otherwise `c` would wait for it.
+    /// If `b` has left meanwhile, `c` may have started to read before it could see this client's
+    /// new writer znode, so the upgrade is not safe yet. This client then deletes that znode and
+    /// checks again. If it kept the znode and `c` had not started yet, each would wait for the
+    /// other.
     pub(crate) async fn upgrade_reader(&self, reader: &HeldNodes) -> Result<Option<HeldNodes>> {
         let own = match reader.contender() {
             Some(own) if own.access() == Access::Shared => own.name(),

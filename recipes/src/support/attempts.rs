@@ -1,7 +1,8 @@
-//! When recipes try again, and when they stop.
+//! When recipes retry, and when they give up.
 //!
-//! The client repeats single requests. This module repeats work of several requests, so that all
-//! recipes treat a failure in the same way. A recipe itself loops only for its algorithm.
+//! The client retries single requests. This module retries work that consists of several requests,
+//! so that all recipes treat a failure in the same way. A recipe itself loops only for its
+//! algorithm.
 //!
 //! | After | The work runs again through |
 //! |---|---|
@@ -23,7 +24,7 @@ use crate::support::clock::now;
 
 /// The two retry policies of the recipes. Every recipe recovers from a lost reply.
 pub(crate) trait RetryExt {
-    /// For a call that only reads or writes. The handle's time limit applies to each request.
+    /// For a call that only reads or writes. The handle's timeout applies to each request.
     fn retrying(&self) -> Handle;
 
     /// For waits, for background tasks, and for the requests that must follow a write.
@@ -51,9 +52,9 @@ pub(crate) enum Attempt<T> {
 /// Runs `attempt` again after a conflict, and after a temporary error as long as the retry policy
 /// of `zk` allows it.
 ///
-/// The client cannot repeat a write whose reply was lost. An attempt can be repeated, because it
-/// reads first, or accepts the result of its own earlier write. If an earlier attempt may have
-/// written, the returned error has an unknown outcome.
+/// The client cannot simply retry a write whose reply was lost, because it may have been applied.
+/// An attempt must be idempotent instead: it reads first, or accepts the result of its own earlier
+/// write. If an earlier attempt may have written, the returned error has an unknown outcome.
 pub(crate) async fn repeat<T, F: Future<Output = Result<Attempt<T>>>>(
     zk: &Handle,
     mut attempt: impl FnMut() -> F,
@@ -64,7 +65,7 @@ pub(crate) async fn repeat<T, F: Future<Output = Result<Attempt<T>>>>(
     loop {
         match attempt().await {
             Ok(Attempt::Done(value)) => return Ok(value),
-            // One conflict is normal. The pause limits the load if conflicts go on.
+            // The first conflict is retried at once. Further ones get a backoff, to limit the load.
             Ok(Attempt::Conflict) if has_had_conflict => retry.back_off().await,
             Ok(Attempt::Conflict) => has_had_conflict = true,
             Err(Error::Client(error)) => {
@@ -78,7 +79,7 @@ pub(crate) async fn repeat<T, F: Future<Output = Result<Attempt<T>>>>(
     }
 }
 
-/// Runs `work` in one session, which repeats requests until they are answered. If the work fails
+/// Runs `work` in one session, which retries requests until they are answered. If the work fails
 /// and the session has ended, it runs again in the next session.
 pub(crate) async fn in_session<T, F: Future<Output = Result<T>>>(
     zk: &Handle,
@@ -122,7 +123,8 @@ pub(crate) async fn wait_for_disconnect(zk: &Handle) {
     }
 }
 
-/// Runs the work of leaving or releasing, which is also done when the session has ended.
+/// Runs work that leaves or releases something. The end of the session counts as success, because
+/// the servers then delete its ephemeral znodes.
 pub(crate) async fn until_session_ends(
     session: &SessionRef,
     work: impl Future<Output = Result<()>>,
@@ -137,8 +139,9 @@ pub(crate) async fn until_session_ends(
     }
 }
 
-/// Runs the work of a `*_timeout` function. Returns `None` after `limit`, or an error if the client
-/// cannot write then, because the caller must not take an outage for a resource that is in use.
+/// Runs the work of a `*_timeout` function. After `limit`, this returns `None` if the client is
+/// connected, and an error otherwise. So the caller does not mistake an outage for a resource that
+/// is in use.
 pub(crate) async fn with_timeout<T>(
     zk: &Handle,
     limit: Duration,
@@ -151,26 +154,27 @@ pub(crate) async fn with_timeout<T>(
     }
 }
 
-/// Waits for the event of a watch, or for the next poll. The caller then reads again.
+/// Waits for the event of a watch. Returns `None` after the poll interval, because a change of an
+/// ACL fires no watch. In both cases, the caller then reads again.
 pub(crate) async fn wait_for_event<F: Future>(watch: F) -> Option<F::Output> {
     tokio::time::timeout(acl_poll_interval(), watch).await.ok()
 }
 
-/// The pause after `earlier_failures` and one more. It grows from `first` to `max`, and stays at
-/// `first` if that is longer.
+/// Exponential backoff: `first`, doubled for each earlier failure, but at most `max`. If `first` is
+/// longer than `max`, the result is `first`.
 pub(crate) fn doubled_pause(first: Duration, earlier_failures: u32, max: Duration) -> Duration {
     let doubled = first.saturating_mul(2_u32.saturating_pow(earlier_failures));
     doubled.min(max).max(first)
 }
 
-/// The growing pause of a background task that fails.
+/// The exponential backoff of a background task that fails.
 #[derive(Debug)]
 pub(crate) struct TaskBackoff {
     zk: Handle,
     /// The path that the warnings name.
     path: String,
     retry: Retry,
-    /// The end of the last pause.
+    /// When the last backoff has ended.
     resumed_at: Instant,
 }
 
@@ -201,7 +205,9 @@ impl TaskBackoff {
             self.retry = self.zk.retry();
         }
         if error.kind() == Some(&ErrorKind::ConnectionLoss) {
-            // The request has lost many connections. If it is their cause, it disturbs all others.
+            // The connection broke each time that this request was sent, so the request may be the
+            // cause. Wait long before the retry, because each broken connection interrupts all
+            // other requests of the client.
             let _ended = tokio::time::timeout(RESET_BACKOFF_AFTER, self.zk.session().ended()).await;
         }
         self.retry.back_off().await;
@@ -210,7 +216,7 @@ impl TaskBackoff {
     }
 }
 
-/// After this time without a failure, the pauses begin again with the shortest one.
+/// After this time without a failure, the backoff starts again at its shortest delay.
 const RESET_BACKOFF_AFTER: Duration = Duration::from_secs(60);
 
 #[cfg(test)]

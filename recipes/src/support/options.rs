@@ -8,7 +8,7 @@
 ///
 /// A visibility before the name applies to the fields.
 ///
-/// Options are not `Copy`, so that a later option can be a text.
+/// Options are not `Copy`, so that a later release can add an option that is a `String`.
 ///
 /// The options of a typed recipe also have a codec: `Name<C = Json>` (ADR 36).
 macro_rules! options {

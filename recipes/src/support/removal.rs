@@ -1,4 +1,4 @@
-//! Deletes znodes whose names are used again. Repeating a plain delete after a lost reply could
+//! Deletes znodes whose names are used again. Retrying a plain delete after a lost reply could
 //! delete a znode that another client has created since.
 
 use zk_client::{ErrorKind, Handle, Zxid};
@@ -16,8 +16,9 @@ pub(crate) async fn delete_if_exists(zk: &Handle, path: &str) -> Result<()> {
     }
 }
 
-/// Deletes a znode, unless it was created after the transaction `newest`. Servers cannot check the
-/// creation in the delete itself, so a znode that is replaced just before the delete is deleted.
+/// Deletes a znode, unless it was created after the transaction `newest`. The check and the delete
+/// are two requests. So if another client replaces the znode between them, this can still delete
+/// the new one.
 pub(crate) async fn delete_unless_newer(zk: &Handle, path: &str, newest: Zxid) -> Result<()> {
     let zk = &zk.until_answered();
     let mut is_first_attempt = true;
@@ -41,7 +42,7 @@ async fn try_delete_unless_newer(zk: &Handle, path: &str, newest: Zxid) -> Resul
         return Ok(Attempt::Done(()));
     };
 
-    // The client never repeats a delete that has a version.
+    // The version keeps the client from retrying this delete by itself, without the check above.
     match zk.delete(path).version(stat.version).optional().await {
         Ok(_) => Ok(Attempt::Done(())),
         Err(error) if error.kind() == ErrorKind::BadVersion => Ok(Attempt::Conflict),

@@ -20,14 +20,8 @@ use crate::support::stale_reads::sync_unless_read_only;
 
 /// A value that many clients change. Each change applies to the newest value, so no change is lost.
 /// Each change is applied exactly once, even if its reply is lost. A change writes only the fields
-/// that `T` has, so it drops those that only another version of the program knows.
-///
-/// The znode contains only the value, encoded by the [`Codec`]. With [`Raw`](zk_client::Raw), it is
-/// compatible with Curator's `DistributedAtomicValue`. With [`BigEndian`], it is compatible with
-/// Curator's `DistributedAtomicInteger` and `DistributedAtomicLong`.
-///
-/// If the znode may be a container, the first write adds the child `.zk-keep`. The servers then
-/// never delete the value.
+/// that `T` has, so it deletes the fields that only another version of the program knows. [The
+/// guide](crate::guide::values#change-a-value-without-a-lock) shows how to keep them.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -41,6 +35,38 @@ use crate::support::stale_reads::sync_unless_read_only;
 /// println!("{:?}", hosts.await?);
 /// # Ok(()) });
 /// ```
+///
+/// Values are JSON, unless you pass [`Utf8`](zk_client::Utf8), [`Raw`](zk_client::Raw) or another
+/// [`Codec`] to [`ValueOptions::codec`].
+///
+/// # Failures
+/// If the connection is lost, a change waits for the next one. If the session ends before the
+/// servers have answered a change, the error has an [unknown outcome](crate::Error::outcome).
+///
+/// If the servers are restored from a backup, the value goes back to that of the backup. A counter
+/// then returns numbers that it has returned before.
+///
+/// # Contention
+/// With `zk-server`, `add` never conflicts, because the server does the addition. Any other change
+/// that depends on the old value is rejected if another client has written first, and so is `add`
+/// with Apache's server. The client then retries after a backoff. The backoff grows with each
+/// conflict, up to 64 times as long as the rejected write took, but to no more than 1 s. This lets
+/// more changes succeed per second, although a single change can need several retries.
+///
+/// The tasks of one client take turns, so that they do not conflict with each other. A call waits
+/// for its turn for at most the timeout of its handle.
+///
+/// A change that can conflict may have to retry for a long time while other clients call `add`
+/// continuously.
+///
+/// # Znodes
+/// `<path>` contains only the encoded value. If that znode may be a container, the first write adds
+/// the child `.zk-keep`, so that the servers never delete the value.
+///
+/// # Compatibility
+/// With [`Raw`](zk_client::Raw), the value is compatible with Curator's `DistributedAtomicValue`.
+/// With [`BigEndian`], it is compatible with Curator's `DistributedAtomicInteger` and
+/// `DistributedAtomicLong`.
 #[derive(Debug)]
 pub struct AtomicValue<T, C = Json> {
     zk: Handle,
@@ -156,7 +182,8 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
     ///
     /// # Errors
     /// As [`get`](Self::get). The outcome is [unknown](zk_client::Outcome::Unknown) only if the
-    /// session ends before a server has replied, or if the ACLs allow no marker.
+    /// session ends before a server has replied, or if a reply is lost and the ACLs forbid the
+    /// [marker](crate::guide::acls#markers) by which the client would find out.
     ///
     /// # Cancel safety
     /// If you drop the future, the value may have changed.
@@ -187,8 +214,8 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
         Err(error.into())
     }
 
-    /// Empty data that the codec refuses counts as no value, because other libraries create the
-    /// znode without data before they write the first value.
+    /// Decodes the value. If the data is empty and the codec refuses it, that counts as no value,
+    /// because other libraries create the znode without data before they write the first value.
     pub(super) fn decode(&self, data: Option<&Bytes>) -> Result<Option<T>> {
         match data.map(|data| self.codec.decode(data)).transpose() {
             Err(_) if data.is_some_and(Bytes::is_empty) => Ok(None),

@@ -38,6 +38,16 @@ options! {
 /// println!("order-{}", orders.next().await?);
 /// # Ok(()) });
 /// ```
+///
+/// [The guide](crate::guide::values#make-unique-ids) shows when to use it.
+///
+/// # Failures
+/// Without a connection, the allocator hands out the rest of its block, and then waits. When the
+/// last clone is dropped, nobody gets the rest of the block, so the ids have gaps.
+///
+/// If the servers are restored from a backup, the counter goes back, and ids are allocated twice.
+/// Raise the counter above all ids that are in use before the services start. It is an
+/// [`AtomicLong`] at the same path.
 #[derive(Debug, Clone)]
 pub struct IdAllocator {
     counter: AtomicLong,

@@ -24,13 +24,17 @@ use crate::error::Result;
 /// }
 /// # Ok(()) });
 /// ```
+///
+/// Without a connection, the value keeps its copy, and [`is_stale`](Self::is_stale) returns `true`.
+/// [The guide](crate::guide::values#read-a-value-without-a-request) shows when to use it.
 #[derive(Debug)]
 pub struct SharedValue<T, C = Json> {
     value: AtomicValue<T, C>,
     cache: NodeCache,
 }
 
-/// A 32-bit number with a local copy, compatible with Curator's `SharedCount`.
+/// A 32-bit number with a local copy, compatible with Curator's `SharedCount` and with kazoo's
+/// `Counter(support_curator=True)`.
 ///
 /// ```
 /// # use zk_recipes::*;

@@ -3,7 +3,8 @@
 //! A client lists the taken numbers, and creates an ephemeral znode whose name is a free number.
 //! The servers accept only one such create, and free the number when the session ends. Sequential
 //! znodes would not do, because their numbers grow without limit. Later holders use the same name,
-//! so the term also has a marker for its fence.
+//! so the znode cannot prove who holds the number. The fence therefore also checks a marker, which
+//! is a second znode with a unique name.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,6 +31,20 @@ use crate::support::attempts::{in_session, while_connected, with_timeout};
 /// worker.run(async { println!("worker {}", worker.id()) }).await?;
 /// # Ok(()) });
 /// ```
+///
+/// The previous holder of a number may have had a clock that is ahead of yours. So before you make
+/// the first id, wait for the largest difference between your clocks, as [the
+/// guide](crate::guide::values#give-each-process-a-number-for-snowflake-ids) does.
+///
+/// # Failures
+/// A number is held like a lock. Without a connection, the client keeps it until
+/// [`valid_until`](crate::Term::valid_until), and it is lost when the session expires.
+///
+/// # Znodes
+/// Each taken number is the ephemeral znode `<path>/<number>`.
+///
+/// # Cost
+/// To find a free number, a client lists the taken ones, which are at most 1,024.
 #[derive(Debug, Clone)]
 pub struct WorkerIds {
     zk: Handle,
@@ -45,7 +60,8 @@ impl WorkerIds {
     pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         let path = path.into();
         Self {
-            // The fence needs a marker. No other library lists this directory.
+            // The fence needs a marker. If the ACLs allow no other place, it may be in this
+            // directory, because no other library would mistake it for a worker.
             zk: zk.as_handle().with_markers_down_to(&path),
             path,
         }

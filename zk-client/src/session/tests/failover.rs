@@ -1,6 +1,5 @@
-//! Which failures a lease survives. The first tests are the table in
-//! `docs/applications/guards.md`. The client knows one address, as behind a load balancer, or
-//! three.
+//! Which failures a lease survives. The first tests are the table in the rustdoc of
+//! `zk_recipes::LossPolicy`. The client knows one address, as behind a load balancer, or three.
 
 use super::*;
 use ServerBehavior::{Answers, Closes, Silent};
