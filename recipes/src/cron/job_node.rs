@@ -20,8 +20,9 @@ pub(super) struct JobNode {
     pub(super) path: String,
     pub(super) status: CronStatus,
     pub(super) stat: Stat,
-    /// Each write also rewrites the leader's znode. So this version fences an attempt, and other
-    /// clients may edit the job's znode meanwhile.
+    /// The version of the leader's znode in the election, which each write of the status raises
+    /// too. An attempt is fenced with this version and not with the version of the job's znode, so
+    /// an operator's edit of the job's znode does not break the fence.
     pub(super) leader_version: i32,
     /// The JSON of the status. It keeps the fields that newer versions have added.
     data: Vec<u8>,
@@ -40,7 +41,8 @@ impl JobNode {
         let (zk, path) = (&job.zk.until_answered(), &*job.path);
         repeat(zk, || async {
             let old = zk.get(path).optional().await?;
-            // The election is below the job's znode.
+            // The election is below the job's znode, so if that znode is gone, the leadership is
+            // too.
             let old = old.ok_or_else(|| leader.rejected_write_loss())?;
             let old_status = decode_status(path, &old.data)?.unwrap_or_default();
             let mut status = old_status.clone();

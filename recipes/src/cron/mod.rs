@@ -34,7 +34,8 @@ use crate::support::options::options;
 use crate::support::stale_reads::sync_unless_read_only;
 
 options! {
-    /// Options of a [`CronJob`]. The options of the elected instance hold.
+    /// Options of a [`CronJob`]. If the instances have different options, those of the elected
+    /// instance apply.
     CronOptions {
         /// Sets after how many attempts a run counts as failed. An attempt whose instance dies
         /// counts too. Default: 3.
@@ -69,15 +70,8 @@ impl CronOptions {
 
 /// A job that runs at each time of a [`Schedule`], on one of the instances of a service.
 ///
-/// - No scheduled time is completed twice, however the instances start and stop.
-/// - If an attempt fails or its instance dies, the run is repeated until a newer time is due.
-/// - Runs do not overlap, unless a handler [blocks its thread](Self::run) beyond its timeout.
-/// - A run that outlasts the next time logs a warning.
-/// - If several times were missed, only the latest one runs.
-/// - The ensemble's clock decides. The clocks of the instances may be wrong.
-///
-/// It needs the permissions READ, WRITE and CREATE on its znode. Curator and kazoo have no such
-/// recipe. The terms are those of Kubernetes' CronJob.
+/// [The guide](crate::guide::scheduled_jobs) shows how to use it. A *run* is the work for one
+/// scheduled time, and takes one or more *attempts*.
 ///
 /// ```
 /// # use {std::time::Duration, zk_client::CancellationToken, zk_recipes::*};
@@ -95,6 +89,58 @@ impl CronOptions {
 /// .await?;
 /// # Ok(()) });
 /// ```
+///
+/// # Guarantees
+/// The instances elect one of them. It records each attempt in the job's znode, runs the handler,
+/// and records the result. So however the instances start and stop, no scheduled time is completed
+/// twice, and none is skipped except as described below. A new job waits for its first scheduled
+/// time. Without faults, a run begins within a second of its time.
+///
+/// No run begins while another one holds its guard. So runs do not overlap, unless a handler
+/// [blocks its thread](Self::run) or its process is paused. If a run lasts beyond the next
+/// scheduled time, its instance logs a warning.
+///
+/// The work of a run can happen more than once. [`CronRun`] describes how to make that safe.
+///
+/// # Failures
+/// If the handler fails, panics or exceeds its [`timeout`](CronOptions::timeout), the next instance
+/// in the election retries the run after the [`backoff`](CronOptions::backoff). If an instance dies
+/// or loses its guard during a run, the next instance retries the run without a backoff. After
+/// [`max_attempts`](CronOptions::max_attempts) failed or crashed attempts, the run counts as
+/// failed, and the job continues with its next time. If a newer time is due before a retry, the
+/// newer time runs instead.
+///
+/// If several times were missed, during an outage or a long run, only the latest one runs, and a
+/// warning names the skipped times. The latest one is skipped too if it is older than
+/// [`starting_deadline`](CronOptions::starting_deadline). That deadline does not apply to retries.
+///
+/// # Clocks
+/// Only the clock of the servers counts, so the clocks of the instances may be wrong. While the
+/// servers' clock is behind, the job reads it every 30 s, and so continues soon after the clock is
+/// corrected. If the servers' clock was ahead, the job has recorded a next time that is too far in
+/// the future. It waits for that time, and logs a warning. `zk set PATH ''` resets the job.
+///
+/// # Changing the schedule
+/// During a deployment, instances with different schedules can run side by side. The schedule of
+/// the elected instance applies, from its election on, and no time runs twice. If a time of the old
+/// schedule is already due when the new schedule takes over, that time is skipped with a warning,
+/// even if both schedules contain it.
+///
+/// # Znodes and cost
+/// The znode at the job's path contains a [`CronStatus`] as JSON, and the election is below it.
+/// Both stay after all instances have stopped, so remove a job that you no longer need with
+/// `zk deleteall PATH`. An idle job sends no writes, so one client can have 1,000 jobs.
+///
+/// # Metrics
+/// With the feature `metrics`, the elected instance exports the time of the last success as
+/// `zk_recipes_cron_last_success_seconds`. It also exports the counter and the histograms of a
+/// [`JobQueue`](crate::JobQueue#metrics).
+///
+/// # Permissions
+/// An instance needs READ, WRITE and CREATE on the job's znode.
+///
+/// # Compatibility
+/// Curator and kazoo have no such recipe. The names of the options follow Kubernetes' CronJob.
 #[derive(Debug, Clone)]
 pub struct CronJob {
     zk: Handle,
@@ -155,10 +201,11 @@ impl CronJob {
     /// # Errors
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for an invalid path or option.
     /// [`Error::Client`](crate::Error::Client) if the client is closed. After any other error, this
-    /// logs a warning and tries again.
+    /// logs a warning and retries.
     ///
     /// # Cancel safety
-    /// Dropping the future has the effect of a crash: a running attempt counts, and is repeated.
+    /// Dropping the future has the effect of a crash: a running attempt counts, and the run is
+    /// retried.
     pub async fn run<F>(
         &self,
         shutdown: impl Future,

@@ -13,8 +13,15 @@ use crate::guard::term::Term;
 /// One attempt of a run of a [`CronJob`](crate::CronJob). It dereferences to a [`Term`], which ends
 /// with the attempt. Each attempt has a higher fencing token than all earlier ones.
 ///
-/// A run can be repeated after its work has had an effect. So make the effect idempotent, with
-/// [`scheduled_at`](Self::scheduled_at) as its key, or use [`complete`](Self::complete).
+/// A run can be retried after its work has had an effect, so the work happens at least once. There
+/// are three ways to make that safe:
+///
+/// - Make the effect idempotent, with [`scheduled_at`](Self::scheduled_at) as its key.
+/// - Fence another system with the [`token`](Term::token), so that an earlier attempt cannot
+///   overwrite the work of a later one. [`commit`](Term::commit) fences writes to ZooKeeper in the
+///   same way, but a later attempt can commit again.
+/// - Write to ZooKeeper with [`complete`](Self::complete). Its transaction is applied at most once
+///   for each scheduled time, and exactly once if the call succeeds.
 ///
 /// ```
 /// # use {zk_client::Client, zk_recipes::{cron::CronRun, JobError}};
@@ -40,14 +47,17 @@ impl CronRun {
         self.due.scheduled_at
     }
 
-    /// The number of this attempt in the whole fleet, from 1.
+    /// The number of this attempt in the whole fleet, from 1. It grows with each call of the
+    /// handler for this run, also after a snooze or a shutdown, unlike
+    /// [`Job::attempt`](crate::Job::attempt). Those calls are not failures, so the number can
+    /// exceed [`max_attempts`](super::CronOptions::max_attempts).
     #[must_use]
     pub const fn attempt(&self) -> u32 {
         self.due.attempt
     }
 
     /// Applies a transaction, and records the success of the run in the same step. So of all
-    /// attempts of a run, at most one applies its transaction. The run is not repeated afterwards,
+    /// attempts of a run, at most one applies its transaction. The run is not retried afterwards,
     /// whatever the handler returns.
     ///
     /// # Errors

@@ -54,11 +54,20 @@ impl Schedule {
     /// the feature `cron`.
     ///
     /// The fields are minute, hour, day of month, month and day of week, as in crontab(5). A sixth
-    /// field before them is the second. Names such as `@daily` are allowed too.
+    /// field before them is the second. A field is a number, a name such as `MON`, `*`, an
+    /// ascending range, a list or a step. `L` is the last day of a month, `FRI#2` is its second
+    /// Friday, and `@daily` means `0 0 * * *`. If neither the day of month nor the day of week is
+    /// `*`, a day needs to match only one of them.
     ///
-    /// A fixed time of day is due once on the days on which summer time begins or ends. If the
-    /// clocks skip it, it is due at the end of the gap. A time with `*` or a step follows the clock
-    /// instead. The rules of the zone come from the system, or else from a copy in the program.
+    /// On the days on which daylight saving time begins or ends, a fixed time such as `30 2` or
+    /// `30 2,14` is due once. If the clocks skip that time, it is due at the end of the missing
+    /// hour. An expression with `*` or a step in the second, minute or hour follows the clock
+    /// instead: it is not due in the missing hour, and is due in both passes of the hour that
+    /// occurs twice. If the missing hour ends at midnight, as in `America/Nuuk`, a time in that
+    /// hour is due only if the next day matches the expression too.
+    ///
+    /// The rules of the zone come from the system. The feature `cron` also adds a copy of the time
+    /// zone database to the program, for container images that have none.
     ///
     /// ```
     /// # use zk_recipes::Schedule;

@@ -11,9 +11,9 @@
 //! An instance gives up its leadership after a failed attempt. So one broken instance does not use
 //! up the attempts of a run.
 //!
-//! During an attempt, a task beside the session owns the leadership. It waits for the handler's
-//! task, records the result, and resigns. So a handler that blocks its thread still gets its
-//! timeout, and another instance can continue.
+//! During an attempt, a task on the session's runtime owns the leadership. It waits for the
+//! handler's task, records the result, and resigns. So a handler that blocks its thread still gets
+//! its timeout, and another instance can continue.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -185,7 +185,8 @@ impl ElectedInstance {
         }
     }
 
-    /// Returns the recorded next time, if the clock and the schedule give an earlier one.
+    /// Returns the recorded next time if it is later than the schedule's next time by the servers'
+    /// clock. That means that the clock is or was wrong.
     fn time_ahead_of_clock(&self, node: &JobNode) -> Option<SystemTime> {
         let expected = self.job.schedule.next_after(node.time() + SERVER_SKEW_MAX);
         node.status.next_time.filter(|time| Some(*time) > expected)
@@ -289,7 +290,7 @@ impl RunningAttempt {
             due,
             node: node.clone(),
         };
-        // The task reads the time limit from the first part of its term.
+        // The task reads the timeout from the first part of its term.
         let task = HandlerTask::spawn(&term.and(&leader.term), leader.clone(), || handler(run));
         Ok(Self {
             leader: Arc::clone(leader),

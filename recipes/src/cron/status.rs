@@ -176,7 +176,8 @@ impl CronStatus {
         (run.result == RunResult::Running).then_some(run)
     }
 
-    /// Ends the attempt of an earlier leader. The election has taken time, so no pause follows.
+    /// Records a failure for an attempt that an earlier leader has left running. The retry needs no
+    /// backoff, because the election has already taken time.
     fn fail_abandoned_attempt(&mut self, options: &CronOptions, now: SystemTime) {
         let Some(LastRun { host, attempt, .. }) = self.running_attempt() else {
             return;
@@ -187,7 +188,8 @@ impl CronStatus {
         self.fail(now, None, &error, options);
     }
 
-    /// Starts a new schedule with its next time, which is also later than the last run.
+    /// Switches to `schedule` if the status has another one. The next time is then the first one
+    /// that is later than both `now` and the last run.
     fn adopt_schedule(&mut self, schedule: &Schedule, now: SystemTime) {
         let text = schedule.to_string();
         if self.schedule == text {

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use crate::error::BoxError;
 
-/// Why the handler of a recipe's `run` has failed, and whether its work is tried again.
+/// Why the handler of a recipe's `run` has failed, and whether its work is retried.
+///
+/// [The guide](crate::guide::handlers) shows how to write a handler.
 ///
 /// `?` converts any error or text into a `JobError`. The work is then retried after its backoff.
 ///
@@ -21,6 +23,50 @@ use crate::error::BoxError;
 /// }
 /// # assert_eq!(check_reply("500").unwrap_err().to_string(), "the status is 500");
 /// ```
+///
+/// # Results of a handler
+/// Each call of a handler is a task of its own, in a tracing span. The recipe logs an error or a
+/// panic, and then continues as follows.
+///
+/// | The handler | A job or a scheduled run |
+/// |---|---|
+/// | returns `Ok` | is finished |
+/// | fails or panics | is retried after a backoff, up to its last attempt |
+/// | returns [`retry_after`](Self::retry_after) | is retried after that delay instead |
+/// | returns [`snooze`](Self::snooze) | is retried after that delay, and has not failed |
+///
+/// | The handler | A leader |
+/// |---|---|
+/// | returns `Ok` | campaigns again at once, behind the other candidates |
+/// | fails or panics | lets the next candidate lead, and campaigns again after a backoff |
+/// | returns `retry_after` or `snooze` | campaigns again after that delay |
+///
+/// | The handler | A partition or a task |
+/// |---|---|
+/// | returns `Ok` | restarts after a backoff |
+/// | fails or panics | restarts after a backoff, and moves to another member after three failures |
+/// | returns `retry_after` | also waits for that delay, unless it is rebalanced |
+/// | returns `snooze` | waits in the same way, and has not failed |
+///
+/// The backoff of leaders, partitions and tasks grows from 50 ms to 10 s.
+///
+/// # How a handler is stopped
+/// The recipe holds the work until the handler's task has ended, even if the handler drops its
+/// guard. If the guard is lost, for example in a long outage, the recipe drops the handler at its
+/// current `await`. That happens before another process can have the work.
+///
+/// A shutdown or a rebalance is a planned end. [`stopping`](crate::Term::stopping) then returns,
+/// and the handler has the recipe's `shutdown_grace` to finish before it is dropped. It keeps its
+/// work during the grace, but a loss still drops it at once. An error after `stopping` does not
+/// count as a failed attempt, even if it is [`permanent`](Self::permanent). Without a connection,
+/// `run` returns 3 s after the grace.
+///
+/// A handler that blocks its thread cannot be dropped. A handover and a shutdown wait for it,
+/// unless the `timeout` of a job queue or a scheduled job ends the attempt.
+///
+/// `run` itself continues after outages and expired sessions. It fails for an invalid argument or a
+/// closed client. Each member of a partitioner or a pool needs its own id: if a newer process uses
+/// the same id, the older `run` stops its handlers as for a shutdown, and returns an error.
 // It does not implement `std::error::Error`, because the conversion would then overlap with itself.
 #[derive(Debug)]
 pub struct JobError {
@@ -28,7 +74,7 @@ pub struct JobError {
     pub(crate) advice: RetryAdvice,
 }
 
-/// When a failed job should be tried again.
+/// When a failed job should be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RetryAdvice {
     AfterUsualPause,
@@ -58,9 +104,9 @@ impl JobError {
         }
     }
 
-    /// Runs the job again after `delay`, and uses no attempt. Return it if the job cannot begin
-    /// yet, for example while a [`Semaphore`](crate::Semaphore) has no free permit. A job can
-    /// snooze any number of times.
+    /// Runs the job again after `delay`, without counting this call towards `max_attempts`. Return
+    /// it if the job cannot begin yet, for example while a [`Semaphore`](crate::Semaphore) has no
+    /// free permit. A job can snooze any number of times.
     #[must_use]
     pub fn snooze(delay: Duration) -> Self {
         Self {
@@ -69,9 +115,9 @@ impl JobError {
         }
     }
 
-    /// A failure that no later attempt can avoid. The job of a queue becomes a dead letter at once.
-    /// The run of a [`CronJob`](crate::CronJob) counts as failed. The work of a leader, a partition
-    /// or a task has no last attempt, so it is retried as after any other error.
+    /// A failure that no retry can fix. The job of a queue becomes a dead letter at once. The run
+    /// of a [`CronJob`](crate::CronJob) counts as failed. The work of a leader, a partition or a
+    /// task has no last attempt, so it is retried as after any other error.
     pub fn permanent(cause: impl Into<BoxError>) -> Self {
         Self {
             cause: cause.into(),

@@ -1,7 +1,8 @@
 //! A handler that runs for as long as a client holds a leadership, a partition or a task.
 //!
-//! The handler gets a guard without its znodes, which stay here. So the handler may drop the guard
-//! at any time, and the next holder still begins only after the handler's task has ended.
+//! The guard that the handler gets does not own its znodes. [`GuardedHandler`] owns them. So the
+//! handler may drop the guard at any time, and the next holder still begins only after the
+//! handler's task has ended.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -41,7 +42,8 @@ impl GuardedHandler {
         Self { task, held, span }
     }
 
-    /// Waits until the handler's task has ended, and logs its error. Returns the znodes with it.
+    /// Waits until the handler's task has ended, and logs its error. Returns how the handler has
+    /// ended, and the znodes, which the caller releases.
     pub(crate) async fn wait_for_end(self, shutdown: &Shutdown) -> (AttemptEnd, HeldNodes) {
         let Self { task, held, span } = self;
         let end = task.wait_for_end(shutdown).instrument(span.clone()).await;

@@ -18,11 +18,11 @@ use crate::guard::term::Term;
 #[derive(Debug)]
 pub(crate) enum AttemptEnd {
     Done,
-    /// The handler has returned an error, has panicked, or has exceeded its time.
+    /// The handler has returned an error, has panicked, or has exceeded its timeout.
     Failed(JobError),
-    /// Another instance may have the work.
+    /// The guard was lost, so another instance may have the work.
     Lost(Lost),
-    /// The end of the term was planned, and the handler has not finished.
+    /// A shutdown or a rebalance has stopped the handler before it finished.
     Interrupted,
 }
 
@@ -36,8 +36,8 @@ pub(crate) struct HandlerTask {
 impl HandlerTask {
     /// Calls `handler`, and spawns its future on the current runtime and in the current span.
     ///
-    /// `guard` holds `term`. The task shares it, because a handler that runs on another thread can
-    /// outlast its dropped caller for a moment.
+    /// `guard` keeps `term` held, and the task owns a reference to it. Aborting a task on another
+    /// thread takes a moment, and the guard must not be released before the handler has stopped.
     pub(crate) fn spawn<F>(
         term: &Term,
         guard: Arc<dyn Send + Sync>,
@@ -59,8 +59,9 @@ impl HandlerTask {
         }
     }
 
-    /// Waits until the task has ended. After a planned end, it gets the grace of `shutdown`. Only
-    /// the time limit of the term lets this return while the handler still blocks its thread.
+    /// Waits until the task has ended. In a shutdown or a rebalance, the task is aborted after the
+    /// grace of `shutdown`. If the handler blocks its thread, this keeps waiting, unless the term
+    /// has a timeout.
     pub(crate) async fn wait_for_end(self, shutdown: &Shutdown) -> AttemptEnd {
         let Self { term, task } = self;
         let _running = shutdown.track_handler();
@@ -89,7 +90,9 @@ impl HandlerTask {
     }
 }
 
-/// The request to stop may have caused this error, so it uses no attempt. Its delay still applies.
+/// Handles an error that the handler has returned while it was stopping. The request to stop may
+/// have caused it, so it does not count as a failed attempt. A delay that the handler has asked for
+/// still applies.
 fn excuse_failure(error: &JobError) -> AttemptEnd {
     warn!(%error, "the handler has failed while it was stopping");
     match error.advice.delay() {

@@ -1,4 +1,4 @@
-//! The backoff of long-running work: that of a leader, a partition or a task.
+//! The backoff before the handler of a leader, a partition or a task restarts.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use tokio::time::Instant;
 use crate::support::attempts::doubled_pause;
 use crate::support::clock::now;
 
-/// The pause before failed work restarts grows within these limits.
+/// The backoff grows within these limits.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// After work has run for this time, the pauses begin again with the shortest one.
+/// After work has run for this time, the backoff starts again from its minimum.
 const RESET_PAUSE_AFTER: Duration = Duration::from_secs(60);
 
-/// The growing pause before work restarts that has ended by itself.
+/// The exponential backoff for a handler that has returned or failed, and will be restarted.
 #[derive(Debug)]
 pub(crate) struct RestartBackoff {
     restarts: u32,
@@ -25,7 +25,7 @@ impl RestartBackoff {
         Self { restarts }
     }
 
-    /// Returns the pause after work that has run since `started_at`.
+    /// Returns the backoff after work that has run since `started_at`.
     pub(crate) fn next_pause(&mut self, started_at: Instant) -> Duration {
         if now() - started_at > RESET_PAUSE_AFTER {
             self.restarts = 0;

@@ -1,4 +1,4 @@
-//! The orderly end of a recipe's `run`.
+//! The graceful shutdown of a recipe's `run`.
 //!
 //! ```text
 //!  signal ─► grace: handlers may finish ─► the others are dropped ─► 3 s to record the results
@@ -41,8 +41,8 @@ impl Shutdown {
     }
 
     /// Runs the `work` of the recipe at `path`, and begins the shutdown when `signal` completes.
-    /// The work can also begin it, by cancelling the token. The work should then end by itself.
-    /// Without a connection it cannot, so it has a deadline.
+    /// The work can also begin it, by cancelling the token. The work should then record its results
+    /// and return. Without a connection it cannot record them, so it is dropped at a deadline.
     pub(crate) async fn supervise(
         &self,
         path: &str,
@@ -67,7 +67,8 @@ impl Shutdown {
         }
     }
 
-    /// Postpones the deadline until the result is dropped.
+    /// Registers a running handler. The deadline of the shutdown waits until the returned token is
+    /// dropped.
     pub(super) fn track_handler(&self) -> TaskTrackerToken {
         self.handlers.token()
     }

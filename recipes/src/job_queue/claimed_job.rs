@@ -1,8 +1,9 @@
 //! The transactions of a job that a worker has claimed.
 //!
-//! A worker writes the job once before its handler runs, which raises the version from 0 to 1. Each
-//! result deletes that znode. So a worker that claims a job with a higher version knows that an
-//! attempt has ended without a result. The write adds no byte, so a full quota allows it.
+//! A worker writes the job once before its handler runs, which raises the version from 0 to 1.
+//! Recording any result deletes that znode. So a worker that claims a job with a higher version
+//! knows that an attempt has ended without a result. The write adds no byte, so a full quota allows
+//! it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,7 +114,7 @@ impl ClaimedJob {
         })
     }
 
-    /// Lets the job run again after `delay`, without using an attempt.
+    /// Lets the job run again after `delay`, without counting a failed attempt.
     pub(super) async fn postpone(&self, delay: Duration) -> Result<()> {
         let zk = self.session();
         let target = if delay.is_zero() {
@@ -158,8 +159,8 @@ impl ClaimedJob {
         Ok(())
     }
 
-    /// Logs that a write was refused. This worker then skips the job for a growing time, so that
-    /// it finishes other jobs.
+    /// Logs that a write was refused. This worker then skips the job with exponential backoff, so
+    /// that it finishes other jobs.
     pub(super) fn on_write_error(&self, error: &Error, consequence: &str) {
         warn!(path = self.path(), %error, "{consequence}");
         let is_claim_lost = matches!(error, Error::Lost(_)) || error.session_end().is_some();
@@ -211,7 +212,8 @@ impl ClaimedJob {
     }
 
     /// Deletes the job and its claim, and applies `op` in the same transaction. Returns the result
-    /// of `op`. After an expired lease the claim may still exist, so the servers decide.
+    /// of `op`. The transaction is sent even if the lease has expired locally, because the claim
+    /// may still exist on the servers.
     async fn remove_with(&self, op: TxnOp) -> Result<Option<TxnResult>> {
         let ClaimedNode { node, claim, .. } = &self.claimed;
         // The term ends first, so that the deletion of the claim does not count as a loss.
@@ -222,7 +224,8 @@ impl ClaimedJob {
         let op_index = txn.len();
         let txn = txn.op(op);
 
-        // The claim has the name of its job, so it may have become that of another worker.
+        // A claim is named after its job, so the znode at this path may by now be another worker's
+        // claim. The czxid tells them apart.
         let own_claim = claim.first_node();
         let expected = [ExpectedNode::new(
             &zk,

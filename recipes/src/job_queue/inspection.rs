@@ -77,7 +77,7 @@ pub struct JobRecord {
     pub args: String,
     /// The number of failed attempts.
     pub attempts: u32,
-    /// Why the last of them has failed.
+    /// Why the last attempt has failed.
     pub last_error: Option<JobFailure>,
 }
 
@@ -180,7 +180,8 @@ impl JobStore {
         Ok(records.into_iter().flatten().collect())
     }
 
-    /// Lists the first jobs without a claim. `zk-server` sends no more than these and the claimed.
+    /// Lists the first jobs without a claim. With `zk-server`, the reply has only these names and
+    /// those of the claimed jobs, and not the whole backlog.
     async fn list_ready_names(&self, zk: &Handle, limit: usize) -> Result<Vec<String>> {
         let running = BTreeSet::from_iter(self.list_running_names(zk).await?);
         let count = u32::try_from(running.len().saturating_add(limit)).unwrap_or(u32::MAX);
@@ -227,7 +228,8 @@ impl JobStore {
             return Ok(false);
         };
         zk.ensure(self.path_of(JobDirectory::Ready)).await?;
-        // A copy without the users whose hashes are hidden could lock out the workers.
+        // The server may hide the password hashes in the ACL. A copy without those entries could
+        // lock out the workers, so this call fails instead.
         let acl = zk.with_acl_of(&path).await?.acl().to_vec();
         let create = self.create_job(JobTarget::Ready, set_attempts(&node.data, 0, None)?);
         let delete = zk.delete(path).version(node.stat.version);

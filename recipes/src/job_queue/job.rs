@@ -6,7 +6,8 @@ use std::time::Duration;
 use crate::guard::term::Term;
 
 /// One attempt of a job. It dereferences to the [`Term`] of its claim. Each attempt of a job has a
-/// higher fencing token than the earlier ones, and its fence fails before the next attempt begins.
+/// higher fencing token than the earlier ones. Once the next attempt has begun, this attempt can no
+/// longer [commit](Term::commit).
 ///
 /// ```
 /// # use zk_recipes::{Job, JobError};
@@ -35,14 +36,16 @@ impl<T> Job<T> {
         self.args
     }
 
-    /// The number of this attempt in the whole fleet, from 1. Only failed attempts count.
+    /// The number of this attempt in the whole fleet, from 1. It grows only after a failed attempt,
+    /// and not after a snooze or a shutdown, unlike
+    /// [`CronRun::attempt`](crate::cron::CronRun::attempt).
     #[must_use]
     pub const fn attempt(&self) -> u32 {
         self.attempt
     }
 
-    /// Lets this attempt run for another `time`, starting now. This never shortens its time, and
-    /// has no effect without a [`timeout`](super::JobQueueOptions::timeout).
+    /// Lets this attempt run for another `time`, starting now. This never brings the timeout
+    /// forward, and has no effect without a [`timeout`](super::JobQueueOptions::timeout).
     pub fn extend(&self, time: Duration) {
         self.term.extend_time_limit(time);
     }

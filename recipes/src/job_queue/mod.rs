@@ -43,6 +43,8 @@ use store::{JobStore, JobTarget};
 
 /// A queue of jobs with arguments of the type `T`. Any number of workers run them.
 ///
+/// [The guide](crate::guide::jobs) shows how to use it.
+///
 /// ```
 /// # use zk_recipes::{Job, JobError, JobQueue};
 /// #[derive(serde::Serialize, serde::Deserialize)]
@@ -63,14 +65,15 @@ use store::{JobStore, JobTarget};
 ///
 /// # Guarantees
 /// - **At least once.** A job stays in the queue until a handler has returned `Ok` for it, or until
-///   it is a dead letter. A worker can crash after the work, so the work must be safe to repeat.
+///   it is a dead letter. A worker can crash after the work, so the handler must be idempotent.
 /// - **One attempt at a time.** The handler is dropped before another attempt can begin, unless it
 ///   blocks its thread or its process is paused. [`Job`] has a fencing token for these cases.
 /// - **Stored retries.** The attempts, the last error and the time of the next attempt outlast all
 ///   workers. The ensemble's clock decides when a job is due.
-/// - **A crash is a failed attempt.** The job gets its backoff when the worker's session has
-///   expired. The jitter then separates a job that kills its process from the jobs beside it.
-/// - **Order.** Jobs begin roughly in the order of arrival. A retry goes to the end of the line.
+/// - **A crash is a failed attempt.** The job's backoff begins when the worker's session has
+///   expired. A poison job that kills its process also fails the other jobs of that process, but
+///   the jitter gives them different retry times.
+/// - **Order.** Jobs begin roughly in the order of arrival. A retry goes to the end of the queue.
 ///
 /// # Znodes
 /// ```text
@@ -82,14 +85,16 @@ use store::{JobStore, JobTarget};
 /// ```
 ///
 /// A job is a JSON object. Only `args` is required, so another language adds a job with one
-/// sequential create of `<path>/ready/qn-`. A move keeps the bytes of `args`, all unknown fields
-/// and the job's ACL. It keeps the first 1,000 bytes of an error.
+/// sequential create of `<path>/ready/qn-`. When a worker moves a job to another directory, it
+/// keeps the bytes of `args`, all unknown fields and the job's ACL. It stores the first 1,000 bytes
+/// of an error.
 ///
 /// ```json
 /// {"args":{"image":17},"attempts":1,"last_error":{"host":"web-3","message":"timed out"}}
 /// ```
 ///
-/// To purge a queue that is in use, delete its jobs and keep the directories.
+/// Do not edit a job in `ready`. A write raises its version, which the workers take for an attempt
+/// that has crashed. To purge a queue that is in use, delete its jobs and keep the directories.
 ///
 /// # Costs and limits
 /// - All jobs stay in the servers' memory, and each worker keeps the names of the delayed ones. Use
@@ -99,8 +104,9 @@ use store::{JobStore, JobTarget};
 /// - A worker claims and begins its jobs in batches. Finishing a job takes a read and a write.
 /// - An idle worker receives about 350 bytes for each job, and claims it after a random delay of up
 ///   to 50 ms. With `zk-server`, workers neither list nor watch a backlog.
-/// - A directory has 2³¹ sequence numbers. After half of them, a worker replaces `ready` and its
-///   jobs in one transaction. That needs a moment in which these jobs fit into half a request.
+/// - A directory has 2³¹ sequence numbers. When `ready` has used half of them, a worker deletes it
+///   and creates it again with its jobs, in one transaction. The worker waits with this until the
+///   ready jobs fit into half a request.
 ///
 /// # ACLs and quotas
 /// A worker needs READ, WRITE, CREATE and DELETE on `path`, and READ and WRITE on the jobs. The
@@ -110,6 +116,12 @@ use store::{JobStore, JobTarget};
 /// Beginning and finishing a job need no bytes of a quota, and the claim is one empty znode. If a
 /// full quota refuses a move, the job waits where it is, and the workers log a warning. Other jobs
 /// still finish, and so make room.
+///
+/// # Metrics
+/// With the feature `metrics`, each worker exports the numbers of [`stats`](Self::stats) every 15
+/// s. The counter `zk_recipes_jobs_total` counts the attempts by `result`: `done`, `failed`,
+/// `dead`, `snoozed`, `interrupted` or `lost`. The [crate's documentation](crate) lists all
+/// metrics.
 pub struct JobQueue<T> {
     store: Arc<JobStore>,
     args: PhantomData<fn(T) -> T>,
@@ -135,7 +147,8 @@ impl<T> JobQueue<T> {
         }
     }
 
-    /// Counts the jobs in each state. The numbers show one state of the tree.
+    /// Counts the jobs in each state. The counts are read together, so they are consistent with
+    /// each other.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
@@ -158,14 +171,15 @@ impl<T> JobQueue<T> {
         self.store.list_jobs(state, limit).await
     }
 
-    /// Makes the dead letter with this [name](JobRecord::name) ready again, with all its attempts.
-    /// This happens exactly once, and ignores [`max_jobs`](JobQueueOptions::max_jobs). Returns
-    /// `false` if there is no such dead letter, for example because another client has retried it.
+    /// Makes the dead letter with this [name](JobRecord::name) ready again, and resets its count of
+    /// failed attempts to zero. The job is added exactly once, regardless of
+    /// [`max_jobs`](JobQueueOptions::max_jobs). Returns `false` if there is no such dead letter,
+    /// for example because another client has retried it.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request, or if this client
     /// [cannot copy](zk_client::Handle::with_acl_of) the job's ACL. After an unknown outcome, it is
-    /// safe to repeat the call.
+    /// safe to retry the call.
     ///
     /// # Cancel safety
     /// If you drop the future, the job is either dead or ready.
@@ -250,8 +264,8 @@ impl<T: Serialize> JobQueue<T> {
         self.store.put(JobTarget::Delayed(time), documents).await
     }
 
-    /// Returns `txn` with further operations that add the jobs. They exist exactly if the
-    /// transaction is applied. This call only creates the directory `ready`, and waits for
+    /// Returns `txn` with further operations that add the jobs. The jobs are added if and only if
+    /// the transaction is applied. This call only creates the directory `ready`, and waits for
     /// [room](JobQueueOptions::max_jobs).
     ///
     /// ```
@@ -293,13 +307,14 @@ impl<T: DeserializeOwned> JobQueue<T> {
     /// | returns an error, panics, or exceeds its timeout | is retried after its backoff |
     /// | returns [`JobError::retry_after`] | is retried after that delay |
     /// | returns [`JobError::permanent`], or fails as the last one | is a dead letter |
-    /// | returns [`JobError::snooze`] | is retried after that delay, and keeps its attempt |
-    /// | fails in any way during a shutdown | keeps its attempt, and waits only for its own delay |
-    /// | outlasts the grace of a shutdown | is ready again at once, and keeps its attempt |
+    /// | returns [`JobError::snooze`] | is retried after that delay, and has not failed |
+    /// | fails in any way during a shutdown | has not failed; waits only for a delay it has set |
+    /// | outlasts the grace of a shutdown | is ready again at once, and has not failed |
     /// | loses its claim | counts as failed, and the handler is dropped |
     ///
     /// A worker that cannot decode a job leaves it to the others, which may run a newer version.
-    /// That uses no attempt. The job becomes a dead letter after it has been ready for a day.
+    /// That does not count as an attempt. The job becomes a dead letter after it has been ready for
+    /// a day.
     ///
     /// A worker whose jobs fail while those of other workers succeed slows down, by up to 2 s for
     /// each failure. So a broken host does not use up the attempts of a backlog.
@@ -312,7 +327,7 @@ impl<T: DeserializeOwned> JobQueue<T> {
     /// # Errors
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for an invalid path or option.
     /// [`Error::Client`](crate::Error::Client) if the client is closed. After any other error, this
-    /// logs a warning and tries again.
+    /// logs a warning and retries.
     ///
     /// # Cancel safety
     /// Dropping the future has the effect of a crash: the running attempts count as failed.

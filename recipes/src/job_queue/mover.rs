@@ -2,8 +2,8 @@
 //!
 //! A worker lists `delayed` once, and follows its events. When a job is due, the worker waits for a
 //! random delay, and moves only if no other worker has begun meanwhile. So few moves collide, and
-//! no worker depends on another one. A move needs no claim: a name never returns, so a second move
-//! fails at its first delete.
+//! no worker depends on another one. A move needs no claim: the name of a delayed job is never used
+//! again, so if two workers move the same job, the second one fails to delete it.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -179,7 +179,7 @@ impl JobMover<'_> {
         })
     }
 
-    /// Leaves out the jobs that are gone, and those that this worker may not read.
+    /// Reads the due jobs. Leaves out those that are gone, and those that this worker may not read.
     async fn read_jobs(&mut self, names: Vec<String>) -> Result<Vec<DueJob>> {
         let reads = join_all(names.iter().map(|name| self.read_job(name))).await;
         let mut jobs = Vec::new();

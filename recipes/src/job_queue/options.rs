@@ -19,17 +19,19 @@ options! {
         concurrency(usize): usize = 10;
         /// Sets after how many failed attempts a job becomes a dead letter. Default: 35.
         max_attempts(u32): u32 = 35;
-        /// Sets the least delay before the first retry. It doubles with each further failure, and
-        /// the jitter adds up to the same amount. Default: `1s`.
+        /// Sets the base of the exponential backoff. The first retry comes after a random delay
+        /// between this time and twice this time, and both bounds double with each further failure.
+        /// Default: `1s`.
         backoff(Duration): Duration = Duration::from_secs(1), as "humantime_serde";
-        /// Sets the longest delay before a retry. At this limit, the jitter chooses between half of
-        /// it and all of it. Default: `1h`.
+        /// Sets the longest delay before a retry. Once the backoff has reached it, each delay is a
+        /// random time between half of this value and this value. Default: `1h`.
         max_backoff(Duration): Duration = Duration::from_secs(3600), as "humantime_serde";
         /// Sets the time after which an attempt is stopped and counts as failed, unless its handler
         /// [extends](crate::Job::extend) it. Default: no limit.
         timeout(Duration): Option<Duration> = None, as "humantime_serde";
-        /// Sets the number of ready, running and delayed jobs at which producers wait. Producers
-        /// that count at the same time, or during a move, can exceed it. Default: no limit.
+        /// Sets the number of ready, running and delayed jobs at which producers wait. The queue
+        /// can exceed it if producers count the jobs at the same time, or while a job changes its
+        /// state. Default: no limit.
         max_jobs(u32): Option<u32> = None;
         /// Sets how long running jobs may continue after a shutdown has begun. Default: `10s`.
         shutdown_grace(Duration): Duration = SHUTDOWN_GRACE_DEFAULT, as "humantime_serde";

@@ -1,4 +1,4 @@
-//! Replaces the directory `ready` before its sequence numbers end.
+//! Replaces the directory `ready` before it runs out of sequence numbers.
 //!
 //! A directory numbers 2³¹ children, and refuses sequential creates afterwards. Running jobs stay
 //! in `ready`, so a busy queue is never empty. One transaction therefore deletes the jobs and the
@@ -130,7 +130,8 @@ async fn read_few_jobs(
         mut names, stat, ..
     } = zk.children(&path).await?;
     if stat.czxid != directory.czxid {
-        // Another worker has renewed it. New numbers could now be those of other jobs.
+        // Another worker has renewed the directory. A second renewal could give a job the number of
+        // another job.
         return Ok(None);
     }
     names.sort_by_cached_key(|name| QueueFormat::Simple.parse(name));

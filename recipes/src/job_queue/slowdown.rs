@@ -1,8 +1,9 @@
 //! Slows a worker down while its jobs fail and those of other workers succeed.
 //!
 //! A broken host that fails each job at once is always free, so it would take most of a backlog.
-//! But most failures are shared, as in an outage of a database or a run of bad jobs. A worker
-//! therefore compares itself with the fleet, whose successes the version of `done` counts.
+//! But most failures hit all workers alike, as in an outage of a database or a series of poison
+//! jobs, and slowing down would then only delay the good jobs. So a worker slows down only if other
+//! workers succeed meanwhile. The version of the znode `done` counts the successes of all workers.
 
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
@@ -16,11 +17,12 @@ use crate::layout::JobDirectory;
 use crate::support::attempts::RetryExt;
 use crate::support::clock::from_unix_ms;
 
-/// A slot stays empty this long for each job that the others have finished since this worker's
-/// last success.
+/// After a failure, a slot stays empty this long for each job that the others have finished since
+/// this worker's last success.
 const PAUSE_PER_SUCCESS: Duration = Duration::from_millis(10);
 
-/// The longest pause. The others count as failing too if they have finished no job for this time.
+/// The longest time for which a slot stays empty. If no worker has finished a job for this time,
+/// the others are probably failing too, and this worker does not slow down.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// The version of `done` at the last success of one worker.

@@ -1,7 +1,8 @@
 //! The znodes of a job queue, and how a job enters each directory.
 //!
-//! `ready` and `running` are a plain queue and its claims, so its consumer finds the jobs. A job
-//! gets a new name with each move. So a repeated move fails, and a name has at most one attempt.
+//! `ready` and `running` are a plain queue and its claims, so a worker finds its jobs with the
+//! consumer of a plain queue. A job gets a new name each time it moves. So the same move cannot be
+//! applied twice, and at most one attempt runs under each name.
 
 use std::sync::Arc;
 use std::time::SystemTime;

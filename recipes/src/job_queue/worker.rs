@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Each job takes a *slot*: a task that waits for the handler's task, and records its result. The
-//! slots run beside the session, so a handler that blocks its thread still gets its timeout.
+//! slots run on the session's runtime and not on the application's, so a handler that blocks its
+//! thread still gets its timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,7 +87,8 @@ where
             .into_iter()
             .filter_map(|node| worker.decode_job(node));
         let runnable = runnable.collect();
-        // A shutdown does not interrupt this write. Its jobs would look like those of a crash.
+        // A shutdown must not interrupt this write. Jobs that are marked as begun and then
+        // abandoned would count as crashed.
         for (job, args) in begin_jobs(store, runnable).await {
             worker.start_job(job, args, &mut handler);
         }
@@ -152,7 +154,8 @@ impl Worker {
         }
     }
 
-    /// Returns a job that can run, with its arguments. A slot takes care of any other job.
+    /// Returns a job that can run, with its arguments. If the job's last attempt has crashed, or
+    /// the job cannot be decoded, this spawns a slot that handles it instead.
     fn decode_job<T: DeserializeOwned>(&mut self, claimed: ClaimedNode) -> Option<(ClaimedJob, T)> {
         let data = claimed.node.data.clone();
         let document = JobDocument::parse(&data);
@@ -225,7 +228,7 @@ fn decode_args<T: DeserializeOwned>(document: &JobDocument<'_>) -> Result<T, Cod
     decoded.map_err(CodecError::new)
 }
 
-/// Returns the jobs whose begin is recorded, and releases the others.
+/// Marks the jobs as begun. Returns those for which this has succeeded, and releases the others.
 async fn begin_jobs<T>(store: &JobStore, jobs: Vec<(ClaimedJob, T)>) -> Vec<(ClaimedJob, T)> {
     let batches = store.split_into_batches(jobs, |(job, _)| job.data());
     let begun = join_all(batches.into_iter().map(begin_batch)).await;

@@ -16,7 +16,7 @@ use crate::support::attempts::RetryExt;
 pub(super) async fn acknowledge(claims: Vec<Arc<Claim>>) -> Result<()> {
     let mut held_claims = Vec::new();
     for claim in claims {
-        // After an expired lease, the claim may still exist. The servers decide.
+        // The claim may still exist although its lease has expired locally, so try anyway.
         let nodes = match claim.term.loss() {
             Some(lost) if lost.reason != LossReason::LeaseExpired => None,
             _ => claim.take_nodes(),
@@ -25,7 +25,8 @@ pub(super) async fn acknowledge(claims: Vec<Arc<Claim>>) -> Result<()> {
         held_claims.push((claim, nodes));
     }
 
-    // The end of the terms can cancel the caller, so a task sends the transaction.
+    // This ends the terms, which drops a caller inside `Term::run`. So a task sends the
+    // transaction.
     let removal = async move { remove_claimed_items(&held_claims, RestWrite::Overwrite).await };
     tokio::spawn(removal).await.map_err(on_task_failure)?
 }

@@ -1,7 +1,7 @@
 //! The life of a claim, unless it ends with an acknowledgement.
 //!
 //! In each case the item is free for other consumers at once. After a failure or a timeout, the
-//! local consumers skip it for a pause.
+//! local consumers skip it for a backoff.
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +32,7 @@ pub(super) struct ClaimedItem<T> {
 }
 
 impl<T> ClaimedItem<T> {
-    /// Starts the time limits.
+    /// Starts the timers for the work's timeout and for [`COLLECT_TIMEOUT`].
     pub(super) fn new(queue: &Arc<QueueState>, nodes: HeldNodes, item_node: ItemNode<T>) -> Self {
         let ItemNode { name, node, items } = item_node;
         let options = &queue.options;
@@ -112,7 +112,7 @@ impl Claim {
         self.term.is_held() && !self.is_collected.swap(true, Ordering::Relaxed)
     }
 
-    /// Returns the znodes to the first caller.
+    /// Takes the znodes of the claim. Only the first call gets them.
     pub(super) fn take_nodes(&self) -> Option<HeldNodes> {
         let mut nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         nodes.take()
@@ -140,7 +140,8 @@ impl Claim {
         self.queue.item_path(&self.name)
     }
 
-    /// Ends a claim that nobody collects, or whose time is over.
+    /// Ends the claim if the application does not collect it from the stream, or if the work
+    /// exceeds its timeout.
     async fn enforce_time_limits(self: Arc<Self>) {
         let _is_time_over = timeout(COLLECT_TIMEOUT, self.term.wait_for_time_limit()).await;
         let is_collected = self.is_collected.swap(true, Ordering::Relaxed);

@@ -30,8 +30,9 @@ pub(crate) type ClaimConverter<I> = Arc<dyn Fn(ClaimedNode) -> Option<I> + Send 
 
 pub(crate) struct ClaimSource<I> {
     pub(crate) queue: Arc<QueueState>,
-    /// Whether later consumers work on the item under the same name. Only a marker then proves to
-    /// the servers that the claim is still that of this consumer.
+    /// Whether an item keeps its name when it is delivered again. The next claim then has the same
+    /// path as this one, so a fence needs a marker to prove that the claim still belongs to this
+    /// consumer.
     pub(crate) needs_marker: bool,
     pub(crate) convert: ClaimConverter<I>,
 }
@@ -55,8 +56,8 @@ impl<I: Send + 'static> ItemSource for ClaimSource<I> {
             needs_marker: self.needs_marker,
             convert: Arc::clone(&self.convert),
         };
-        // A task makes the claims, so that their time limits begin even if nobody polls the stream.
-        // It outlives the stream, so that it can release what the server has chosen.
+        // A task makes the claims, so that their timeouts begin even if nobody polls the stream. It
+        // outlives the stream, so that it can release what the server has chosen.
         let task = tokio::spawn(attempt.claim_items(choice));
         task.await.map_err(on_task_failure)?
     }
@@ -99,7 +100,7 @@ impl<I> ClaimAttempt<I> {
         let mut refusal = None;
         for (name, result) in names.into_iter().zip(results) {
             match result {
-                // The time limits of the whole batch begin here.
+                // The timeouts of the whole batch begin here.
                 Ok(claimed) => fetched.items.extend((self.convert)(claimed)),
                 Err(ClaimError::Claim(error)) if affects_all_claims(&error) => {
                     refusal = Some(error)
@@ -109,7 +110,8 @@ impl<I> ClaimAttempt<I> {
                 }
             }
         }
-        // A quota may have room for a part of the batch. Its acknowledgement makes more room.
+        // A quota may have room for only some of the claims. Return those, because acknowledging
+        // them makes room for more.
         match refusal {
             Some(error) if fetched.items.is_empty() => Err(error.into()),
             _ => Ok(fetched),

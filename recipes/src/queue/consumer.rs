@@ -71,8 +71,8 @@ impl<I> FetchedItems<I> {
     }
 }
 
-/// Returns batches of at most `count` items. The stream pauses after an error, and ends when no
-/// attempt can succeed.
+/// Returns batches of at most `count` items. The stream backs off after an error, and ends if no
+/// retry can succeed.
 pub(super) fn consume<S: ItemSource>(
     queue: &Arc<QueueState>,
     source: S,
@@ -121,7 +121,7 @@ impl<S: ItemSource> Consumer<S> {
         Ok(())
     }
 
-    /// Repeats attempts until one returns items, or an error that the application must see.
+    /// Retries until it gets items, or an error that the application must see.
     pub(crate) async fn next_batch(&mut self, count: usize) -> Result<Vec<S::Item>> {
         self.queue.options.check(&self.queue.path)?;
         if count == 0 {
@@ -136,7 +136,7 @@ impl<S: ItemSource> Consumer<S> {
             }
             match batch {
                 Ok(batch) if batch.is_empty() => {}
-                // The claims of a batch compete for the room that may suffice for one of them.
+                // The quota may have room for a single claim, although it has refused the batch.
                 Err(error) if count > 1 && error.kind() == Some(&ErrorKind::QuotaExceeded) => {
                     count = 1;
                 }
@@ -226,8 +226,9 @@ fn is_harmless(error: &Error) -> bool {
     is_temporary && !may_have_removed
 }
 
-/// A removal without an idempotency key fails after a single lost reply. The backoff would take it
-/// for the cause of many lost connections, and would stop the consumer for a minute.
+/// Whether the consumer backs off after this error. A removal without an idempotency key fails
+/// after a single lost reply. The backoff would mistake that for a request that keeps breaking the
+/// connection, and would stop the consumer for a minute.
 fn needs_pause(error: &Error) -> bool {
     !matches!(error, Error::Client(cause)
         if cause.op() == OpCode::MULTI && cause.kind() == ErrorKind::ConnectionLoss)

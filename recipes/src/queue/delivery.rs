@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  claim the item ─► read it ─► work ─┬─► ack: delete the item and its claim together
-//!                                     ├─► nack, drop: keep the item, and skip it for a pause
+//!                                     ├─► nack, drop: keep the item, and skip it for a backoff
 //!                                     └─► release: keep the item
 //! ```
 
@@ -27,7 +27,7 @@ use crate::support::stream::named_stream;
 
 named_stream! {
     /// The items of a [`Queue`](crate::Queue), each claimed for this consumer. After an error, the
-    /// stream pauses and continues, unless an argument is invalid or the client is closed. If you
+    /// stream retries with a backoff, unless an argument is invalid or the client is closed. If you
     /// drop it, no item is lost.
     ///
     /// If you drop the future of `next` and keep the stream, as in a `select!`, an item can stay
@@ -38,8 +38,9 @@ named_stream! {
 named_stream! {
     /// The items of a [`Queue`](crate::Queue) in batches, each item claimed for this consumer. A
     /// batch has 1 to 1,000 items with the same priority, and [`Delivery::ack_all`] can acknowledge
-    /// it in one request. The stream does not wait for a full batch. After a failure, the items
-    /// come back one by one. In other respects, the stream behaves like [`Deliveries`].
+    /// it in one request. The stream does not wait for a full batch. An item on which this consumer
+    /// has failed comes back in a batch of its own. In other respects, the stream behaves like
+    /// [`Deliveries`].
     DeliveryBatches<T = Bytes> => Result<Vec<Delivery<T>>>
 }
 
@@ -140,7 +141,8 @@ impl<T> Delivery<T> {
     pub async fn ack_all(mut deliveries: Vec<Self>) -> Result<()> {
         let mut claims = Vec::new();
         for Self { claim, .. } in &mut deliveries {
-            // The work is done, so an error is no failure of the item.
+            // The work is done, so the consumer need not back off from the item if the
+            // acknowledgement fails.
             claim.is_failure_if_dropped = false;
             claims.push(Arc::clone(claim));
         }
@@ -148,9 +150,8 @@ impl<T> Delivery<T> {
     }
 
     /// Reports that the attempt has failed. Other consumers can get the item at once. This queue
-    /// value and its clones skip the item for a
-    /// [pause](crate::queue::QueueOptions::backoff). An item that always fails stays in
-    /// the queue.
+    /// value and its clones skip the item for a [backoff](crate::queue::QueueOptions::backoff). A
+    /// poison message, which always fails, stays in the queue.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses the deletion of the claim.
@@ -162,7 +163,8 @@ impl<T> Delivery<T> {
         self.claim.release().await
     }
 
-    /// Gives the item back without a pause, as a consumer that stops does.
+    /// Gives the item back without reporting a failure, so that no backoff applies. Use this when
+    /// the consumer shuts down.
     ///
     /// # Errors
     /// As [`nack`](Self::nack).

@@ -1,7 +1,8 @@
 //! Remembers the items that have failed in the consumers of one queue value.
 //!
-//! The consumers skip such an item for a growing pause, so they neither spin on it nor let it block
-//! the others. Afterwards the item comes in a batch of its own, and takes turns with fresh items.
+//! The consumers skip such an item with exponential backoff, so they neither spin on it nor let it
+//! block the others. Afterwards the item comes in a batch of its own, and takes turns with fresh
+//! items.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{MutexGuard, PoisonError};
@@ -15,7 +16,7 @@ use crate::support::arguments::DURATION_MAX;
 use crate::support::attempts::doubled_pause;
 use crate::support::clock::now;
 
-/// The pause of a failed item grows within these limits, unless the option is longer.
+/// The backoff of a failed item grows within these limits, unless the option `backoff` is longer.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 
@@ -49,7 +50,7 @@ impl FailedItems {
         self.pauses.retain(|item, _| items.contains(item));
     }
 
-    /// Returns a failed item whose pause is over, unless the first fresh item goes before it.
+    /// Returns a failed item whose backoff is over, unless the first fresh item goes before it.
     pub(super) fn choose_retry(
         &mut self,
         claimed: &BTreeSet<ItemKeyAndName>,
@@ -76,7 +77,7 @@ impl QueueState {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes the local consumers skip an item for a pause that doubles with each call.
+    /// Makes the local consumers skip an item for a backoff that doubles with each call.
     pub(crate) fn pause_item(&self, name: &str) {
         let item = self.item_key(name);
         let failures = item.and_then(|item| Some(self.failed_items().pauses.get(&item)?.failures));

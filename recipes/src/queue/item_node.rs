@@ -99,7 +99,8 @@ pub(crate) async fn commit_if_present(
         match txn.clone().commit_once().await {
             Ok(results) => Ok(Attempt::Done(Ok(Some(results)))),
             Err(error) if error.outcome() == Outcome::NotApplied => Err(error.into()),
-            // Another attempt would take this consumer's deletion for that of another consumer.
+            // Do not retry. If the deletion was applied, a retry would find the item gone, and
+            // would conclude that another consumer has removed it.
             Err(error) => Ok(Attempt::Done(Err(error.into()))),
         }
     };

@@ -26,10 +26,16 @@ use crate::support::stream::named_stream;
 
 named_stream! {
     /// The items of a [`Queue`](crate::Queue). Each item is removed from the queue before the
-    /// stream returns it. After an error, the stream pauses and continues, unless an argument is
+    /// stream returns it. After an error, the stream retries with a backoff, unless an argument is
     /// invalid or the client is closed. If you drop it, close the client or exit the process, a
-    /// task puts back the items that the stream has removed but not returned. That needs the right
-    /// to add items. Without it, they are lost, as those of a consumer that crashes.
+    /// task puts back the items that the stream has removed but not returned. That needs the
+    /// permission to add items. Without it, these items are lost, as they are when a consumer
+    /// crashes.
+    ///
+    /// If you drop the future of `next` and keep the stream, as in a `select!`, an item that the
+    /// stream has just removed waits until you call `next` again or drop the stream. No other
+    /// consumer can get it meanwhile, so use [`Deliveries`](super::Deliveries) to read several
+    /// queues.
     Items<T = Bytes> => Result<T>
 }
 
@@ -67,7 +73,8 @@ pub(super) struct RemovalSource<T> {
 impl<T: Send + 'static> ItemSource for RemovalSource<T> {
     type Item = RevocableItems<RemovedNode<T>>;
 
-    /// The consumer must first read an item that it may have to leave.
+    /// The server removes the items that it chooses before the consumer sees them. That is safe
+    /// only if the consumer can decode every item.
     fn may_take(&self) -> bool {
         self.is_raw
     }
@@ -226,7 +233,8 @@ impl QueueState {
         acl: &[Acl],
     ) -> Result<()> {
         let zk = self.zk.until_answered();
-        // The old name keeps the order. But a newer directory needs that name for a new item.
+        // Under its old name, the item keeps its position. But if the directory was created again,
+        // a future item will need that name.
         let directory = zk.exists(self.items_path()).await?;
         if directory.is_some_and(|stat| stat.czxid <= czxid) {
             let txn = zk

@@ -59,15 +59,17 @@ options! {
         /// Default: `<path>-claims`, or `<path>/taken` in the format of kazoo's `LockingQueue`.
         claims(impl Into<String>) in Some: Option<String> = None;
         /// Sets how long a consumer may work on an item, unless it [extends](Delivery::extend) this
-        /// time. After that, the attempt has failed. Default: as long as its session lives.
+        /// time. After this timeout, the delivery counts as failed, and the item returns to the
+        /// queue. Default: as long as its session lives.
         timeout(Duration): Option<Duration> = None, as "humantime_serde";
-        /// Sets how long a consumer skips an item that it has failed or cannot decode. This time
-        /// doubles with each failure, up to one minute. Other items overtake the item, and other
-        /// consumers can get it at once. Zero keeps the order instead, so that an item that always
-        /// fails blocks its consumer. Default: `100ms`.
+        /// Sets how long a consumer skips an item on which its work has failed, or which it cannot
+        /// decode. This backoff doubles with each failure, up to one minute. Other items overtake
+        /// the item, and other consumers can get it at once. Zero keeps the order instead, so that
+        /// a poison message blocks its consumer. Default: `100ms`.
         backoff(Duration): Duration = Duration::from_millis(100), as "humantime_serde";
-        /// Sets the number of items at which producers wait. Only producers that are not clones
-        /// of each other can exceed it, if they count at the same time. Default: no limit.
+        /// Sets the number of items at which producers wait. A queue value and its clones keep this
+        /// limit exactly. Separate producers can exceed it if they count the items at the same
+        /// time. Default: no limit.
         max_items(u32): Option<u32> = None;
         /// Sets how long a killed or paused producer can delay the others that wait for room. A
         /// producer leaves their line after this time, and watches the items itself. Only tests

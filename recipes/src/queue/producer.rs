@@ -106,7 +106,7 @@ impl QueueState {
         let _lock = match self.put_lock.try_lock() {
             Ok(lock) => lock,
             Err(_) => {
-                // Without this request, the time limits of the waiting puts would add up.
+                // Without this request, the timeouts of the waiting puts would add up.
                 if !self.has_at_most(&zk, others_max).await? {
                     return Ok(false);
                 }

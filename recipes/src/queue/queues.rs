@@ -61,8 +61,8 @@ macro_rules! queue {
 
         impl<T> $name<T> {
             /// Like [`new`](Self::new), with options. With a [codec](QueueOptions::codec), the
-            /// items are values. A consumer leaves an item that it cannot decode to the others,
-            /// and tries it again after a [pause](QueueOptions::backoff).
+            /// items are values. A consumer leaves an item that it cannot decode to the others, and
+            /// retries it after a [backoff](QueueOptions::backoff).
             #[must_use]
             pub fn with_options<C: Codec<T> + Send + Sync + 'static>(
                 zk: &impl AsHandle,
@@ -133,16 +133,16 @@ macro_rules! queue {
 }
 
 queue! {
-    /// A queue. Each item goes to one of many consumers, and the oldest item goes first. With
-    /// Apache's server, consumers that compete for the same item choose among the 16 oldest items
-    /// or batches instead.
+    /// A queue. Each item goes to one of many consumers, and the oldest item goes first.
+    ///
+    /// [The guide](crate::guide::queues) shows how to use it.
     ///
     /// A queue can be consumed in two ways. All consumers of a queue must use the same way:
     ///
     /// - [`deliveries`](Self::deliveries): a consumer claims an item, works on it, and then removes
-    ///   it. If the consumer stops, another consumer gets the item. So two consumers can work on
-    ///   the same item. This is compatible with Curator's `DistributedQueue` with a `lockPath`, and
-    ///   with kazoo's `LockingQueue`.
+    ///   it. If the consumer stops, another consumer gets the item. So an item is delivered at
+    ///   least once, and the work must be idempotent. This is compatible with Curator's
+    ///   `DistributedQueue` with a `lockPath`, and with kazoo's `LockingQueue`.
     /// - [`items`](Self::items): a consumer removes an item and then works on it. If the consumer
     ///   stops in between, the item is lost. This is compatible with Curator's `DistributedQueue`
     ///   without a `lockPath`, with its `SimpleDistributedQueue`, and with kazoo's `Queue`.
@@ -162,6 +162,110 @@ queue! {
     /// delivery.ack().await?;
     /// # Ok(()) });
     /// ```
+    ///
+    /// # Guarantees
+    /// These sections also apply to [`PriorityQueue`] and [`DelayQueue`].
+    ///
+    /// A [`Delivery`](super::Delivery) is a claim with a fencing token. Its
+    /// [`run`](crate::Term::run) stops the work when the claim is lost, before another consumer can
+    /// get the item, and its [`ack`](super::Delivery::ack) removes the item only if the claim still
+    /// holds.
+    ///
+    /// `put`, `ack` and `items` find out what has happened even if a reply is lost. So they neither
+    /// lose nor duplicate an item, as long as the session lives and no quota is full.
+    ///
+    /// A single consumer gets the items in order, except for those that have failed. With
+    /// [`zk-server`](crate::guide::extensions), each of several consumers of a `Queue` gets the
+    /// oldest item, because the server chooses it. The server cannot choose in kazoo's formats, in
+    /// the other two queues, for `items` with a codec, or for a consumer that is skipping a failed
+    /// item. In these cases, and with Apache's server, consumers that compete for the same item
+    /// choose among the first 16 items or batches instead. They never choose an item with a less
+    /// urgent priority.
+    ///
+    /// Items spread evenly over the idle consumers. An idle consumer that is killed or paused
+    /// delays no item.
+    ///
+    /// # Failures
+    /// While the connection is lost, producers and consumers wait for the next one. A consumer
+    /// keeps its claims until [`valid_until`](crate::Term::valid_until), as the holder of a lock
+    /// does.
+    ///
+    /// If the session expires or somebody deletes the claim, the claim is lost: `ack` fails with
+    /// [`Error::Lost`](crate::Error::Lost), and the item is delivered again. If the session ends
+    /// before a server has answered a `put`, the item may or may not have been added, and the error
+    /// says so.
+    ///
+    /// # Batches
+    /// Items that are added, claimed or removed in a batch have the same guarantees and znodes as
+    /// single items, so other libraries can be on the other side. With long paths, batches are
+    /// smaller, so that one request can remove a whole batch. The
+    /// [`timeout`](QueueOptions::timeout) starts for all items of a batch at once.
+    ///
+    /// # Cost
+    /// Each idle consumer watches the queue, and receives about 300 bytes for each new item. With
+    /// 200 idle sessions, an item costs less than 100 KB in all, and an idle session costs less
+    /// than 200 bytes a second. Each stream lists the queue once, so items that are not due cost
+    /// nothing after that. While `zk-server` chooses the items, the consumers neither list nor
+    /// watch a backlog.
+    ///
+    /// An idle consumer claims a new item after a random delay of up to 50 ms, so that few claims
+    /// collide. A consumer that finds an item at once does not wait.
+    ///
+    /// # Limiting the size
+    /// With [`max_items`](QueueOptions::max_items), producers wait while the queue is full. They
+    /// wait in a line, in which only the first one watches the queue. After 2 s, a producer leaves
+    /// the line and watches the queue itself.
+    ///
+    /// A `Queue` and its clones add items one call at a time, so they keep the limit. Separate
+    /// producers that count the items at the same time can exceed it by one call each. So can the
+    /// items that a dropped [`items`](Self::items) stream puts back.
+    ///
+    /// # Purging a queue
+    /// To purge a queue that is in use, delete its items and keep their directory. A new directory
+    /// would use the same names again, and a transaction cannot tell two znodes with the same name
+    /// apart.
+    ///
+    /// In case the directory is deleted anyway, a consumer compares the item's czxid directly
+    /// before each write. If a new item has taken the name, the work in `run` does not stop, but
+    /// `ack` fails with `Error::Lost`, and the new item is delivered after that. Two gaps remain.
+    /// If the item is replaced while the write is on its way, the write hits the new item. And an
+    /// item that is put back at that moment can take a name that the new directory has yet to
+    /// assign. The `put` that needs this name then fails until the item is consumed.
+    ///
+    /// # Znodes and permissions
+    /// An item is the znode `<path>/queue-<sequence>`, or has the name that the library of its
+    /// [format](super::QueueFormat) uses. The claims are in `<path>-claims`, beside the queue,
+    /// because some consumers of Curator and kazoo take every child of the queue for an item. If
+    /// the ACLs forbid that directory, the claims are in `<path>/.zk-claims`. So to share a queue
+    /// with kazoo's `Queue` or Curator's delay queue, a client needs the permission to create
+    /// znodes in the queue's parent.
+    ///
+    /// # Quotas
+    /// `items` and `ack` need no space, so they work with a full quota. But if the quota also
+    /// refuses the client's idempotency key, a lost reply becomes an error with an [unknown
+    /// outcome](zk_client::Outcome::Unknown). For `items`, that error means that an item may be
+    /// lost.
+    ///
+    /// A claim is an empty znode beside the queue. So `deliveries` works with a full quota on
+    /// bytes, and with a full quota on the queue's own path. A full quota on the *number* of znodes
+    /// refuses new claims if it covers their directory, as a quota on the chroot does. The stream
+    /// then reports `QuotaExceeded`, and continues when there is room. With such a quota, set
+    /// `max_items` low enough to leave three znodes free for each item that is being worked on, and
+    /// three more for directories.
+    ///
+    /// # Chroots
+    /// A consumer whose chroot is the queue itself, so that its path is `/`, cannot reach
+    /// `<path>-claims`. It keeps its claims in `/.zk-claims`, and later consumers with other
+    /// chroots use that directory too. If `<path>-claims` already exists outside its chroot,
+    /// `deliveries` fails with [`Error::InvalidArgument`](crate::Error::InvalidArgument).
+    ///
+    /// Each `Queue` value chooses the directory once. So restart the consumers after you delete the
+    /// directory of the claims, or give all of them the same directory with
+    /// [`QueueOptions::claims`].
+    ///
+    /// # Compatibility
+    /// Curator's `putMulti` writes several items into one znode. They are delivered one by one, and
+    /// each `ack` writes the remaining ones back.
     Queue
 }
 
@@ -199,8 +303,9 @@ impl<T> Queue<T> {
 }
 
 queue! {
-    /// A [`Queue`] that delivers items with a lower priority number first. It is compatible with
-    /// Curator's `DistributedPriorityQueue`. In kazoo's formats, priorities range from 0 to 999.
+    /// A [`Queue`] that delivers items with a lower priority number first. See [the
+    /// guide](crate::guide::queues). It is compatible with Curator's `DistributedPriorityQueue`. In
+    /// kazoo's formats, priorities range from 0 to 999.
     ///
     /// ```
     /// # use zk_recipes::*;
@@ -239,8 +344,9 @@ impl<T> PriorityQueue<T> {
 }
 
 queue! {
-    /// A [`Queue`] that delivers each item at its own time. It is compatible with Curator's
-    /// `DistributedDelayQueue`. The clocks of the clients determine when an item is due.
+    /// A [`Queue`] that delivers each item at its own time. See [the guide](crate::guide::queues).
+    /// It is compatible with Curator's `DistributedDelayQueue`. The clocks of the clients determine
+    /// when an item is due. Only Curator's format has delays.
     ///
     /// ```
     /// # use {std::time::Duration, zk_recipes::*};

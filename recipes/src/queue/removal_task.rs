@@ -1,9 +1,9 @@
-//! Keeps a client from ending while only its memory has the items of a queue.
+//! Keeps a client from closing while items that it has removed exist only in its memory.
 //!
-//! A final task of the client removes the znodes, and shares them with the stream. It drops them
-//! when the stream has finished with them, or when the client begins to close. A dropped znode with
-//! remaining items starts another final task, which puts them back. So the client always has a task
-//! to wait for.
+//! A *final task* is a task that the client waits for when it closes. One such task removes the
+//! znodes, and shares them with the stream. It drops them when the stream has finished with them,
+//! or when the client begins to close. A dropped znode with remaining items starts another final
+//! task, which puts them back. So the client always has a task to wait for.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

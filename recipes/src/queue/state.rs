@@ -89,8 +89,9 @@ impl QueueState {
     /// Finds or creates the directory of the claims. Consumers with different rights must choose
     /// the same directory, or two of them could claim an item.
     ///
-    /// The outer directory counts if it exists. It cannot appear after the inner one, whose
-    /// creation changes the version of the queue's znode.
+    /// The outer directory, `<path>-claims`, wins if it exists. It cannot be created after the
+    /// inner one, `<path>/.zk-claims`, because creating the inner one changes the version of the
+    /// queue's znode.
     pub(super) async fn locate_claims(&self) -> Result<()> {
         if self.claims_path.get().is_some() {
             return Ok(());
@@ -122,7 +123,7 @@ impl QueueState {
         }
     }
 
-    /// Looks for the outer directory last, because it counts even if the inner one exists.
+    /// Looks for the outer directory last, because it wins even if the inner one exists.
     async fn find_claims(&self, zk: &Handle) -> Result<Option<String>> {
         let inner = child_path(&self.path, INNER_CLAIMS);
         let has_inner = zk.exists(&inner).await?.is_some();

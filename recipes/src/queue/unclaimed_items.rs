@@ -8,8 +8,8 @@
 //! consumer depends on another one.
 //!
 //! The consumer prefers the first item without a claim. After lost races, it chooses at random
-//! among the first few items. It skips the items in [`FailedItems`](super::failed_items) for their
-//! pause. A *fresh* item is one that is not among those.
+//! among the first few items. It skips the items in [`FailedItems`](super::failed_items) during
+//! their backoff. A *fresh* item is one that is not among those.
 
 use std::sync::Arc;
 use std::time::Duration;

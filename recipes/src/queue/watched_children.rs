@@ -1,4 +1,5 @@
-//! The names in a directory of a queue. One list begins them, and events keep them up to date.
+//! The names in a directory of a queue. The consumer lists them once, and then keeps them up to
+//! date from the events of a watch.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +29,8 @@ pub(crate) struct WatchedChildren<K> {
     pub(crate) is_outdated: bool,
     /// Why the events have ended. The stream reports that only once.
     end: Error,
-    /// The form of a name, until a warning about another name has used it.
+    /// The form that names should have, for the warning about a foreign name. It is `None` after
+    /// that warning, so the warning is logged only once.
     expected_name: Option<&'static str>,
 }
 
