@@ -13,8 +13,8 @@ use crate::support::hash::stable_hash;
 ///
 /// First the `holders` keep their items, in this order, unless they have enough. Each other item
 /// goes to the member with the highest score for it that has room (rendezvous hashing: D. Thaler
-/// and C. Ravishankar, *A Name-Based Mapping Scheme for Rendezvous*). The result stays the same
-/// while the members carry it out.
+/// and C. Ravishankar, *A Name-Based Mapping Scheme for Rendezvous*). The result does not change
+/// while the items move to their assigned members, so a rebalance causes no further one.
 pub(super) async fn assign_evenly<'a>(
     items: &[&'a str],
     members: &[&'a str],
@@ -123,7 +123,7 @@ mod tests {
 
     use super::*;
 
-    /// Outside of a runtime, an assignment never pauses.
+    /// Outside of a runtime, an assignment never yields.
     fn finish<F: Future>(assignment: F) -> F::Output {
         assignment.now_or_never().unwrap()
     }

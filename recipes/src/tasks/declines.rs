@@ -13,8 +13,8 @@
 //! The numbers give the order of the declines without a clock. Work goes to a member that has not
 //! declined it, or else to the one that declined first. So all work always has a worker. A decline
 //! expires, because otherwise one outage would leave the division uneven forever. If the work
-//! returns and fails again, the next decline lasts twice as long. So work that fails slowly also
-//! reaches every member.
+//! returns and fails again, the next decline lasts twice as long. Otherwise work that takes long to
+//! fail would return to the first member before it has reached all others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,15 +34,16 @@ use crate::support::clock::now;
 /// After this number of failures, another member gets the work.
 pub(super) const FAILURES_BEFORE_HANDOVER: u32 = 3;
 
-/// The most declines that wait for the next write of the member's znode.
+/// The maximum number of declines that wait for the next write of the member's znode.
 pub(super) const WAITING_DECLINES_MAX: usize = 1000;
 
-/// No decline expires during an outage of a minute, so none is doubled. The division is then even
-/// within two minutes after the outage.
+/// The lifetime of a first decline. It outlasts an outage of a minute, so such an outage does not
+/// double it. The division is then even again within two minutes after the outage.
 const LIFETIME_MIN: Duration = Duration::from_secs(90);
 const LIFETIME_MAX: Duration = Duration::from_secs(86_400);
 
-/// A member remembers an expired decline for this time. A later failure has another cause.
+/// A member remembers an expired decline for this time. A failure after that probably has another
+/// cause, so its decline starts with the shortest lifetime again.
 const EXPIRED_MEMORY: Duration = Duration::from_secs(3600);
 
 /// The numbers of all declines, by the name of the work and the id of the member.
@@ -125,7 +126,8 @@ struct DeclineExpiry {
 impl DeclineExpiry {
     fn after(previous: Option<&Self>, now: Instant) -> Self {
         let lifetime = match previous {
-            // All members have declined the work, so the cause is not local.
+            // The work came back before the last decline expired, so all members have declined it.
+            // The cause is not local, and a longer decline would not help.
             Some(previous) if now < previous.at => previous.lifetime,
             Some(previous) => LIFETIME_MAX.min(previous.lifetime * 2),
             None => LIFETIME_MIN,

@@ -27,12 +27,13 @@ macro_rules! guard_stream {
         crate::support::stream::named_stream! {
             $(#[$doc])*
             ///
-            /// Work that you drop returns after a pause, which grows from 50 ms to 10 s. After
-            /// three such failures, it is offered to another member.
+            /// If you drop a guard whose work is still yours, the stream offers the work again,
+            /// with exponential backoff from 50 ms to 10 s. After three such failures, the work is
+            /// offered to another member.
             ///
-            /// If a server refuses a request, the member logs a warning and keeps trying. The
-            /// stream ends with an error only if no attempt can succeed, such as after an invalid
-            /// argument.
+            /// If a server refuses a request, the member logs a warning and retries, and
+            /// [`is_stale`](Self::is_stale) is true meanwhile. The stream ends with an error only
+            /// if no attempt can succeed, such as after an invalid argument.
             $name => crate::Result<$guard>, std::sync::Weak<super::guard_stream::MemberHealth>
         }
 
@@ -51,7 +52,8 @@ pub(super) use guard_stream;
 /// The state from which a stream learns whether its member may miss work.
 pub(crate) struct MemberHealth {
     is_view_stale: Box<dyn Fn() -> bool + Send + Sync>,
-    /// Each background task that fails holds a clone.
+    /// Each background task holds a clone while it is failing, so the reference count shows
+    /// failures.
     failures: Arc<()>,
 }
 
@@ -187,9 +189,9 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
         }
     }
 
-    /// Repeats `attempt`, which offers the work at `path` once and returns why that has ended.
-    /// Pauses after an error, and after the application has given back the work. `counter` learns
-    /// of each failure that another member might avoid.
+    /// Calls `attempt` in a loop. Each call offers the work at `path` once, and returns why that
+    /// offer has ended. A backoff follows an error, and also follows when the application gives
+    /// back the work. `counter` counts the failures that might not happen on another member.
     pub(super) async fn repeat<F, E: Into<WorkEnd>>(
         &self,
         path: &str,
@@ -241,5 +243,6 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
     }
 }
 
-/// A healthy attempt may wait forever. After this time, the failure before it no longer counts.
+/// If a retry has run this long without an error, the stream is no longer stale. The stream cannot
+/// wait for the retry to succeed, because a healthy attempt may wait for its lock forever.
 const RECOVERED_AFTER: Duration = Duration::from_secs(1);

@@ -74,7 +74,7 @@ options! {
 /// be, or if another machine should continue the job as soon as its process fails, use a
 /// [`Mutex`](crate::Mutex).
 ///
-/// It is compatible with kazoo's `NonBlockingLease` and `MultiNonBlockingLease`.
+/// [The guide](crate::guide::tasks#time-leases) shows how to use a lease.
 ///
 /// ```
 /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
@@ -85,6 +85,28 @@ options! {
 /// }
 /// # Ok(()) });
 /// ```
+///
+/// # Guarantees
+/// One id has the lease at a time, or up to [`count`](TimeLeaseOptions::count) ids, provided that
+/// the clocks of the clients differ by less than [`skew`](TimeLeaseOptions::skew). Two processes
+/// with the same id hold the lease together, as can happen during a restart. If a deployment
+/// changes the ids, the old id keeps the lease until its end.
+///
+/// The fencing token grows with each renewal. A lost connection or an expired session does not end
+/// the lease. When its time is over, [`lost`](Term::lost) returns [`LossReason::TimeOver`].
+///
+/// # Znodes
+/// ```text
+/// <path>/lease_holder   persistent; the holder and the end, as JSON
+/// <path>/<lock>         a lock, held while a client takes a free lease
+/// ```
+///
+/// With [`count`](TimeLeaseOptions::count), each lease has these znodes in `<path>/<number>`.
+///
+/// # Compatibility
+/// The znodes are those of kazoo's `NonBlockingLease` and `MultiNonBlockingLease`. kazoo deletes
+/// the record and creates it again, which resets its version. So after kazoo has had the lease, the
+/// [`commit`](Term::commit) of an earlier holder can succeed again.
 #[derive(Debug, Clone)]
 pub struct TimeLease {
     zk: Handle,
@@ -171,9 +193,9 @@ impl TimeLease {
     /// a renewal never frees the lease earlier.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the duration is zero or above 100 years. [`Error::Lost`] if it
-    /// has passed before the servers have replied. [`Error::Codec`] if the record of the lease
-    /// cannot be decoded. Otherwise as [`Mutex::try_lock`](crate::Mutex::try_lock).
+    /// [`Error::InvalidArgument`] if the duration is zero or above 100 years. [`Error::Lost`] if
+    /// the duration has passed before the servers have replied. [`Error::Codec`] if the record of
+    /// the lease cannot be decoded. Otherwise as [`Mutex::try_lock`](crate::Mutex::try_lock).
     ///
     /// # Cancel safety
     /// If you drop the future or the connection is lost, this client may have the lease. Call this
@@ -244,7 +266,7 @@ impl TimeLease {
             }
         }
 
-        // The client's own lease comes first, so that it never gets a second one.
+        // Try the lease that this client already has first, so that it never gets a second one.
         free.sort_by_key(|(end, _)| Reverse(*end));
         for (end, directory) in free {
             let guard = self.acquire_one(&zk, directory, end).await?;
@@ -258,8 +280,8 @@ impl TimeLease {
         result
     }
 
-    /// Returns until when a record reserves the lease for this client. That is 1970 for a free
-    /// lease, and `None` for the lease of another client.
+    /// Returns the time until which the record reserves the lease for this client. Returns the Unix
+    /// epoch if the lease is free, and `None` if another client has it.
     fn reserved_until(&self, node: Option<&Node>) -> Result<Option<SystemTime>> {
         match node.map(LeaseRecord::from_node).transpose()? {
             Some(record) if !record.is_free(&self.id, wall_clock_now())? => Ok(None),

@@ -17,7 +17,8 @@ use crate::job::{
     AttemptEnd, GuardedHandler, HandlerGuard, JobError, Shutdown, release_after_handler,
 };
 
-/// Stays a member until the shutdown, or until it cannot be one. Then stops its handlers.
+/// Runs the handlers of a member until the shutdown, or until the membership fails for good. Then
+/// stops the handlers.
 pub(super) async fn run_handlers<M: Member<Guard: HandlerGuard>, F>(
     zk: &Handle,
     path: &str,
@@ -44,7 +45,8 @@ where
                         let handler = GuardedHandler::spawn(guard, &mut handler);
                         running.push(release_after_end(handler, &shutdown).boxed());
                     }
-                    // If another client has taken the id, the guards are still held.
+                    // Stop the handlers as for a shutdown. Even if another client has taken the id,
+                    // this member still holds their locks.
                     Err(error) => {
                         membership = Err(error);
                         shutdown.token.cancel();
@@ -61,7 +63,8 @@ where
     membership.and(stopped)
 }
 
-/// A release counts as a failure of the work, unless the end of the term is planned.
+/// Waits for the end of a handler, and releases its guard. The member counts each release as a
+/// failure unless `plan_end` was called, so this calls it after a success or a snooze.
 async fn release_after_end(handler: GuardedHandler, shutdown: &Shutdown) {
     let (end, held) = handler.wait_for_end(shutdown).await;
     let term = held.term();

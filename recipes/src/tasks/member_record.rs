@@ -20,7 +20,8 @@ pub(super) struct MemberRecord {
     /// The items that a member of a [`Partitioner`](crate::Partitioner) divides.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) items: Option<ItemsDigest>,
-    /// The number of each [decline](super::declines), by the name of the work.
+    /// The items or tasks that this member has [declined](super::declines), each with the sequence
+    /// number of that decline.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) declined: BTreeMap<String, u32>,
 }
@@ -36,7 +37,7 @@ impl MemberRecord {
     }
 }
 
-/// Stands for a set of items, which can be too long for a znode.
+/// A count and a hash of a set of items. The set itself can be too large for a znode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ItemsDigest {
     pub(super) count: usize,

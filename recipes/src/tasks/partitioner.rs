@@ -11,7 +11,8 @@
 //!
 //! The list of members determines which member should have an item, and it may be outdated. The
 //! lock determines which member has the item. So two members that disagree about the list only
-//! delay an item. An item that keeps failing moves on; see [`declines`](super::declines).
+//! delay an item. An item that keeps failing moves to another member; see
+//! [`declines`](super::declines).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -65,8 +66,8 @@ options! {
 /// Each item belongs to one member at a time, and the numbers of items of two members differ by at
 /// most one. If a member is added or removed, most items stay with their member.
 ///
-/// The set is fixed. While members have different sets, items can be without an owner, and the
-/// members log warnings. For a set that changes, use a [`TaskPool`](crate::TaskPool).
+/// The set is fixed. For a set that changes, use a [`TaskPool`](crate::TaskPool).
+/// [The guide](crate::guide::tasks#partitions) shows how to use a partitioner.
 ///
 /// ```
 /// # use zk_recipes::{tasks::*, *};
@@ -83,6 +84,62 @@ options! {
 /// partitioner.run("host-1", shutdown, import).await?;
 /// # Ok(()) });
 /// ```
+///
+/// # Guarantees
+/// A [`PartitionGuard`] is a lock on its item, so an item never has two owners. In a rebalance, the
+/// new owner begins only after the handler of the old owner has ended. Items move
+/// [`settle`](PartitionerOptions::settle) after a change of the members.
+///
+/// A member that loses its connection keeps its items until
+/// [`valid_until`](crate::Term::valid_until), as the holder of a lock does. If its session expires,
+/// all its guards are lost, and other members get the items. The member joins again in its next
+/// session.
+///
+/// All members must pass the same items. While a deployment changes the items, each version
+/// computes a different division, so some items have no owner until the last old member has left.
+/// The members then log a warning after each change of the members, and once a minute.
+///
+/// # Failures
+/// The work on an item fails if its handler returns an error or panics, or if you drop a guard from
+/// [`join`](Self::join) before it is recalled. The cause may be local, such as a full disk. So
+/// after three failures, the member *declines* the item for 90 s: it notes that in the data of its
+/// own znode, and logs a warning. The item goes to a member that has not declined it, even if the
+/// division becomes uneven. If the item returns and fails again within an hour, the next decline
+/// lasts twice as long, up to a day. If all members have declined an item, they take turns, with
+/// exponential backoff.
+///
+/// An outage that affects all members, such as one of a shared database, makes all of them decline
+/// their items. If the outage lasts up to a minute, the division is even again within two minutes
+/// after its end. After a longer outage, that can take as long as the outage plus 90 s. Each
+/// further outage within an hour can double this time.
+///
+/// A crash is not counted as a failure. A process that crashes and joins again within its session
+/// timeout keeps its items, even if it never gets to work on them. So join after your startup
+/// checks, and make the delay of a restart longer than the session timeout, or than the disconnect
+/// timeout if you have set one.
+///
+/// If a quota is full, a member cannot create the znode of a lock. It logs a warning, and retries
+/// until there is room.
+///
+/// # Permissions
+/// If an ACL does not allow a member to take the lock of an item, that counts as a failure of the
+/// work, so the member declines the item.
+///
+/// # Znodes
+/// ```text
+/// <path>/party/<id>     ephemeral; a member
+/// <path>/locks/<item>   the Mutex of an item
+/// ```
+///
+/// # Cost
+/// Every member watches the list of members. For each of its items, a member watches only the znode
+/// before its own in the queue of the lock.
+///
+/// # Compatibility
+/// With [`Layout::Kazoo`] and [`Parents::Persistent`](zk_client::Parents::Persistent) in
+/// [`PartitionerOptions::lock`], the znodes and the division are those of kazoo's `SetPartitioner`.
+/// In that layout, failing work stays with its member, because kazoo's members would ignore a
+/// decline. Members also do not publish their items, so no member warns about different items.
 #[derive(Debug, Clone)]
 pub struct Partitioner {
     zk: Handle,
@@ -129,9 +186,9 @@ impl Partitioner {
     /// | The handler | Then the item |
     /// |---|---|
     /// | returns `Ok` | restarts after a backoff of 50 ms to 10 s |
-    /// | returns an error, or panics | does the same, and moves on after three such failures |
+    /// | returns an error, or panics | does the same, and goes to another member after 3 failures |
     /// | returns [`JobError::retry_after`] | also waits for that delay, unless it is rebalanced |
-    /// | returns [`JobError::snooze`] | does the same, but has not failed |
+    /// | returns [`JobError::snooze`] | waits in the same way, but no failure is counted |
     /// | loses the item | restarts on one of the members, and the handler is dropped |
     ///
     /// For a shutdown or a rebalance, the handler can await [`stopping`](crate::Term::stopping),
@@ -142,7 +199,7 @@ impl Partitioner {
     /// # Errors
     /// [`Error::InvalidArgument`] for an invalid path, id, item or option. [`Error::Client`] if the
     /// client is closed. [`Error::Replaced`] if a newer client has the same id; the handlers first
-    /// stop as for a shutdown. After any other error, this logs a warning and tries again.
+    /// stop as for a shutdown. After any other error, this logs a warning and retries.
     ///
     /// # Cancel safety
     /// Dropping the future drops the handlers without a grace, and then gives back their items.
@@ -293,7 +350,8 @@ impl Member for PartitionerMember {
 }
 
 impl PartitionerMember {
-    /// Waits until the members change. Warns meanwhile if they divide different items.
+    /// Waits until the members change. Meanwhile logs a warning if another member was given a
+    /// different set of items.
     async fn wait_for_change(&mut self) -> Result<()> {
         while let Some((member, items)) = self.group.find_other_items(self.digest) {
             warn!(

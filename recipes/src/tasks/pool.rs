@@ -57,7 +57,8 @@ options! {
 
 /// Long-running tasks, such as the replication of a database, and the members that work on them.
 /// Each task has one worker at a time. When the worker fails, another member continues from the
-/// last saved position.
+/// last saved position. [The guide](crate::guide::tasks#tasks-with-standby) shows how to use a
+/// pool.
 ///
 /// ```
 /// # use zk_recipes::{tasks::*, *};
@@ -74,6 +75,45 @@ options! {
 /// pool.run("host-1", shutdown, copy).await?;
 /// # Ok(()) });
 /// ```
+///
+/// # Guarantees
+/// A task has one worker at a time. [`TaskGuard::position`] is the last position that an earlier
+/// worker has saved, and no earlier worker can save another one.
+///
+/// The tasks are divided evenly among the members. A task stays with its worker unless the division
+/// would be uneven, so a new task does not move any running task.
+///
+/// If a task must move to another member, or is changed, paused or removed, its work stops as that
+/// of a [partition](crate::Partitioner::run) does. The worker can still save its position until the
+/// next worker may begin, unless the task was removed.
+///
+/// A worker that loses its connection keeps its tasks until
+/// [`valid_until`](crate::Term::valid_until), as the holder of a lock does. If its session expires,
+/// all its tasks are lost, and other members take over. The member joins again in its next session.
+///
+/// # Failures
+/// A task that keeps failing moves to another member, by
+/// [the rules of a `Partitioner`](crate::Partitioner#failures).
+///
+/// If a quota is full, a worker can still [`record`](TaskGuard::record) deletions, and
+/// [`remove`](Self::remove) succeeds. A new worker needs a znode in the election of its task, so it
+/// logs a warning and retries until there is room.
+///
+/// # Znodes
+/// ```text
+/// <path>/tasks/<name>      persistent; the task as JSON
+/// <path>/progress/<name>   persistent; its position
+/// <path>/workers/<name>    an election; its leader is the worker
+/// <path>/members/<id>      ephemeral; a member
+/// ```
+///
+/// # Cost
+/// Every member watches the members, the tasks and their workers. In an election, a candidate
+/// watches only the znode before its own. A member on standby first waits until the intended worker
+/// has entered the election, and then queues behind it.
+///
+/// # Compatibility
+/// Curator and kazoo have no such recipe. The elections use the znodes of Curator's `LeaderLatch`.
 #[derive(Debug, Clone)]
 pub struct TaskPool {
     pub(super) zk: Handle,
@@ -137,6 +177,10 @@ impl TaskPool {
 
     /// Adds a task or replaces the task with the same name. A replaced task starts again from the
     /// last saved position. All other tasks continue on their workers.
+    ///
+    /// This replaces the whole task. It resumes a paused task, and creates a removed task again
+    /// without its position. So a member that called this at each start would undo the changes of
+    /// an operator.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if `name` is not the name of a znode. [`Error::Client`] if a
@@ -205,8 +249,8 @@ impl TaskPool {
         let _turn = zk.wait_for_write_turn(&path).await;
         loop {
             zk.sync(&path).await?;
-            // The version of a task starts at zero again after a removal. The version of the
-            // directory counts the removals.
+            // The version of a task starts at zero again after a removal, so it cannot reveal one.
+            // Each removal increments the version of the directory, so check that too.
             let removals = zk.exists(&directory).await?.map(|stat| stat.version);
             let old = zk.get(&path).optional().await?;
             let Some(json) = change(old.as_ref())? else {
@@ -272,7 +316,8 @@ impl TaskPool {
             Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => {}
             removed => return removed,
         }
-        // The quota is full. If a first worker finds room just now, its position goes separately.
+        // The quota is full, so the transaction cannot create the position to prove its absence. A
+        // first worker may still create the position at this moment, so delete it afterwards.
         let results = removal.commit_once().await?;
         if let Some(TxnResult::Set(directory)) = results.last() {
             let deleted = delete_unless_newer(zk, &paths.progress, directory.mzxid).await;
@@ -343,9 +388,9 @@ impl TaskPool {
     /// this member. Each call is a task of the runtime, with the tracing span `task`.
     ///
     /// The rules of [`Partitioner::run`](crate::Partitioner::run) apply. So a task restarts from
-    /// its saved position even after `Ok`, until you [pause](Self::pause) or
-    /// [remove](Self::remove) it. These calls and a [changed](Self::publish) task end the handler
-    /// as a rebalance does.
+    /// its saved position even after `Ok`, until you [pause](Self::pause) or [remove](Self::remove)
+    /// it. If a task is paused, removed or [replaced](Self::publish), its handler is stopped as in
+    /// a rebalance.
     ///
     /// # Errors
     /// As [`Partitioner::run`](crate::Partitioner::run).

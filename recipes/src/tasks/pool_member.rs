@@ -10,8 +10,8 @@
 //! ```
 //!
 //! A task stays with its worker as long as the division is even. The division is computed from a
-//! copy that may be outdated. Only the election determines which member works on a task.
-//! A task that keeps failing moves on; see [`declines`](super::declines).
+//! copy that may be outdated. Only the election determines which member works on a task. A task
+//! that keeps failing moves to another member; see [`declines`](super::declines).
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -281,8 +281,9 @@ impl TaskCandidate {
 
         let elected = self.election.acquire(LockKind::Latch).await?;
         if self.assignments.borrow().worker != self.own_id {
-            // The mzxid shows when this member took over. Otherwise a task that keeps failing
-            // would displace the healthy tasks of the members on standby.
+            // This member took over from standby. The write moves the mzxid of its znode to now, so
+            // that `current_workers` sees this task as the member's newest. Otherwise a member with
+            // too many tasks would keep a failing task, and give back a healthy one.
             let zk = elected.session().until_answered();
             zk.set(elected.term().path(), &self.own_id).await?;
         }

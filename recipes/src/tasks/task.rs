@@ -24,8 +24,8 @@ use crate::support::attempts::{Attempt, RetryExt, repeat};
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Standby {
-    /// No member. When the worker fails, the remaining members divide its tasks. This takes longer
-    /// by the time of [`TaskPoolOptions::settle`](crate::tasks::TaskPoolOptions::settle).
+    /// No member. When the worker fails, the remaining members divide its tasks. They first wait
+    /// for [`settle`](crate::tasks::TaskPoolOptions::settle).
     #[default]
     Cold,
     /// One member. It takes over as soon as the worker is gone.
@@ -155,7 +155,8 @@ impl RunningTask {
             _ => return Ok(Attempt::Done(None)),
         };
 
-        // A removal deletes this znode, and only a worker creates it. So it belongs to `task`.
+        // Removing a task deletes its position, and only a worker creates one. So this position
+        // cannot be left over from an earlier task with the same name.
         if let Some(progress) = zk.get(&paths.progress).optional().await? {
             let running = Self {
                 paths: paths.clone(),
@@ -231,8 +232,10 @@ impl TaskGuard {
 
     /// Saves the position of the work. The next worker continues from there.
     ///
-    /// If the worker fails, the next worker repeats the work that follows the last saved
-    /// position. For effects within ZooKeeper, use [`record`](Self::record).
+    /// If the worker fails, the next worker does the work after the last saved position again, so
+    /// that work runs at least once. For exactly once, use [`record`](Self::record) if the effects
+    /// are in ZooKeeper. If they are in a database, store the position there, in the same
+    /// transaction.
     ///
     /// # Errors
     /// [`Error::Lost`] if another member may work on the task, or if the task was removed. The
@@ -261,7 +264,9 @@ impl TaskGuard {
     /// transaction was then not applied. Otherwise as [`Txn::commit_once`].
     ///
     /// # Cancel safety
-    /// If you drop the future, the transaction may have been applied.
+    /// If you drop the future, the transaction may have been applied. So do not
+    /// [`save`](Self::save) an older position afterwards, or the next worker applies the effects a
+    /// second time.
     pub async fn record(&self, txn: Txn, position: impl IntoData + Send) -> Result<()> {
         let zk = self.0.session();
         let paths = &self.1.paths;

@@ -58,14 +58,14 @@ const VOTE_YES: &[u8] = b"yes";
 const VOTE_NO: &[u8] = b"no";
 
 /// After this number of failures of a proposal, the leader of a site resigns even if that
-/// interrupts other proposals. The pauses between these failures add up to more than a minute.
+/// interrupts other proposals. The backoff between these failures adds up to more than a minute.
 const FAILURES_BEFORE_INTERRUPTION: u32 = 15;
 
 options! {
     /// Options of a [`TwoPhaseCommit`].
     CommitOptions {
         /// Sets how long the proposer and each site wait for the votes. If a vote is still missing
-        /// then, the change is aborted. `Duration::MAX` means no limit. Default: `30s`.
+        /// then, the change is aborted. `Duration::MAX` means no timeout. Default: `30s`.
         timeout(Duration): Duration = Duration::from_secs(30), as "humantime_serde";
         /// Sets how many unfinished proposals a site may have. The proposer aborts further changes
         /// at once, so the inbox of a stopped site does not grow without end. Default: 10,000.
@@ -88,9 +88,12 @@ pub enum Decision {
 ///
 /// Each system is a site. First the site prepares the change, so that it can apply the change even
 /// after a failure. Then it votes. If all sites vote for the change, it is committed.
+/// [The guide](crate::guide::tasks#two-phase-commit) has a complete site.
 ///
-/// A proposal can return after the site has carried it out, and a paused client can prepare it
-/// late. So keep a record for each [id](Proposal::id), in the same transaction as the change.
+/// A site can receive a proposal again after it has applied the change. A frozen client can also
+/// prepare a change after its successor has finished it. So keep a record for each
+/// [id](Proposal::id), write it in the same transaction as the change, and keep it after
+/// [`done`](Proposal::done).
 ///
 /// ```
 /// # use zk_recipes::{tasks::*, *};
@@ -111,6 +114,49 @@ pub enum Decision {
 /// assert_eq!(decision, Decision::Commit);
 /// # Ok(()) });
 /// ```
+///
+/// # Guarantees
+/// All sites get the same decision, and it is [`Decision::Commit`] only if all sites have voted for
+/// the change. A vote cannot be changed. A site receives each proposal at least once, until it
+/// calls [`done`](Proposal::done).
+///
+/// One client at a time answers for a site, and the others stand by. A client that loses its
+/// connection answers until [`valid_until`](Term::valid_until), as the holder of a lock does, and
+/// [`Term::run`] stops its work at that time. If its session expires, another client answers for
+/// the site, and receives the proposals that are not done.
+///
+/// # Failures
+/// If the proposer fails or a site does not vote, each site that has voted decides on its own after
+/// the [`timeout`](CommitOptions::timeout). It decides to commit if all sites have voted yes, and
+/// otherwise to abort. So a change can commit after [`propose`](Self::propose) has failed, and the
+/// [outcome](Error::outcome) of such an error is `Unknown`. Each call of `propose` uses a new id,
+/// so put your own idempotency key into the data if you retry.
+///
+/// If a site has [`max_pending_proposals`](CommitOptions::max_pending_proposals) unfinished
+/// proposals, `propose` returns [`Decision::Abort`] at once.
+///
+/// If a client drops the same proposal three times without calling `done`, it hands its site over
+/// to a client that stands by. The handover recalls all its proposals. So the client waits for a
+/// moment in which it works on no other proposal, but at most until the 15th failure.
+///
+/// `done` succeeds even if a quota is full.
+///
+/// # Znodes
+/// ```text
+/// <path>/txns/<id>          a container; the proposal and, later, the decision
+/// <path>/txns/<id>/<site>   the vote of a site
+/// <path>/inbox/<site>/<id>  announces the proposal to a site
+/// <path>/sites/<site>       an election; its leader answers for the site
+/// ```
+///
+/// The servers delete a proposal after all sites are done.
+///
+/// # Cost
+/// Only the proposer watches the votes. Each client of a site watches the site's inbox, even while
+/// it stands by. It also watches the proposals on which it has voted.
+///
+/// # Compatibility
+/// Curator and kazoo have no such recipe.
 #[derive(Debug, Clone)]
 pub struct TwoPhaseCommit {
     zk: Handle,
@@ -276,7 +322,7 @@ impl TwoPhaseCommit {
         }
 
         self.zk.ensure(child_path(&self.path, "txns")).await?;
-        // A plain repetition could create the proposal again after the sites have finished it.
+        // A plain retry could create the proposal again after the sites have finished it.
         txn.commit_once().await?;
         Ok(true)
     }
@@ -342,7 +388,7 @@ guard_stream! {
 
 /// A change on which a site should vote. It dereferences to a [`Term`], which ends when another
 /// client may vote for the site. That client gets the proposal again, unless it is
-/// [`done`](Self::done). If you drop the proposal, the stream returns it again after a pause. Use
+/// [`done`](Self::done). If you drop the proposal, the stream returns it again after a backoff. Use
 /// [`Term::run`] for work that two clients must not do at the same time.
 ///
 /// ```
@@ -367,7 +413,8 @@ pub struct Proposal {
     /// Wakes the background task that offers the proposal again.
     _signal_drop: DropGuard,
     _open_offer: TaskTrackerToken,
-    /// Keeps the site, also after the application has dropped the stream.
+    /// Keeps the leadership of the site while this proposal exists, even after the application has
+    /// dropped the stream.
     _elected: Arc<HeldNodes>,
 }
 
@@ -576,7 +623,7 @@ impl SiteLeader {
         }
     }
 
-    /// Offers one proposal again and again.
+    /// Offers one proposal, and offers it again whenever the application drops it unfinished.
     async fn deliver_proposal(
         self: Arc<Self>,
         id: String,
@@ -609,8 +656,9 @@ impl SiteLeader {
         let SiteVoter { commit, site, .. } = &self.voter;
         let zk = &commit.zk;
         let path = commit.proposal_path(id);
-        // A failed read counts only after the check for a resignation, because a standby may have
-        // the rights that this client lacks.
+        // If this read fails, return its error only after `should_resign`. A client on standby may
+        // have the permissions that this client lacks, so a failing read must lead to a handover
+        // too.
         let vote = zk.exists(child_path(&path, site)).await;
         if vote == Ok(None) {
             let entry = child_path(&commit.inbox_path(site), id);
@@ -649,8 +697,9 @@ impl SiteLeader {
         Ok(LossReason::Released)
     }
 
-    /// A resignation recalls all proposals. So the leader prefers a moment without other work.
-    /// Otherwise a proposal that fails everywhere would keep interrupting the healthy ones.
+    /// Whether to hand the site over to a client on standby. That recalls all proposals, so the
+    /// leader prefers a moment without other work. Otherwise a proposal that fails everywhere would
+    /// keep interrupting the healthy ones.
     async fn should_resign(&self, failures: u32) -> Result<bool> {
         if failures < FAILURES_BEFORE_HANDOVER {
             return Ok(false);

@@ -140,7 +140,7 @@ impl WorkerGroup {
         let snapshot = self.members.snapshot();
         let ids = snapshot
             .iter()
-            // No process stands behind a persistent znode, so its work would never be done.
+            // A persistent znode belongs to no running process, so nobody would do its work.
             .filter(|node| node.stat().ephemeral_owner != 0)
             .map(|node| match node.name().split_once('-') {
                 Some((_, id)) if self.has_kazoo_layout => id.to_owned(),
