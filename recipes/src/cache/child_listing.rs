@@ -22,14 +22,14 @@ use super::node_map::NodeMap;
 use crate::error::{Error, Result};
 use crate::layout::{child_path, is_reserved_name};
 
-/// The client decodes a page without a pause, so pages are short.
+/// The client decodes a page without yielding, so a long page would block its thread.
 pub(crate) const PAGE_CHILDREN_MAX: u32 = 1000;
 
 /// The search lists the names of a range of this length instead of splitting it.
 const SHORT_RANGE_CHILDREN: usize = 256;
 
-/// Each split makes the server pass over the children. After this many, the search lists the
-/// remaining ranges, whatever their length.
+/// Each split makes the server iterate over the children. After this many splits, the search lists
+/// the remaining ranges, whatever their length.
 const SPLITS_MAX: usize = 32;
 
 /// The differences between the children of a znode and their copies.
@@ -50,9 +50,9 @@ pub(super) struct ChildReader<'a> {
     pub(super) zk: &'a Handle,
     pub(super) copy: NodeMap,
     pub(super) follows_tree: bool,
-    /// The data that all listings together may still have, in bytes.
+    /// How many more bytes of data all listings together may read.
     pub(super) bytes_left: AtomicUsize,
-    /// The error for more data than that.
+    /// The error to return if the listings exceed `bytes_left`.
     pub(super) too_large_error: Error,
 }
 
@@ -163,7 +163,7 @@ impl ChildReader<'_> {
     }
 }
 
-/// The sum of several pages.
+/// The combined contents of several pages.
 #[derive(Default)]
 struct PageContents {
     children: Vec<Child>,
@@ -224,7 +224,8 @@ impl DeletionSearch<'_> {
         }
         remaining.push(reserved);
 
-        // The digests of the ranges are from different moments, so they prove nothing.
+        // The server computed the digests of the ranges at different moments, so verify the result
+        // with one digest of all children.
         let server = self.read_digest(None).await?;
         let mut digest = 0_u64;
         for set in remaining {

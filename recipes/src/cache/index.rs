@@ -43,7 +43,8 @@ pub(super) async fn update_index(index: &SharedIndex, old: &Snapshot, new: &Snap
         }
     }
 
-    // A sorted list loses its last element most cheaply.
+    // Delete in reverse order, because an index with a sorted `Vec` removes its last element
+    // fastest.
     let mut pending = updates
         .into_iter()
         .chain(deletions.into_iter().rev())

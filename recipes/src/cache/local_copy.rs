@@ -35,7 +35,7 @@ pub(crate) enum CopyStatus {
     },
     /// The value is stale, but readers should start with it.
     Fallback,
-    /// The task will try again.
+    /// The last attempt has failed, and the task will retry.
     Failed(Error),
     /// No attempt can succeed any more.
     Ended(Error),

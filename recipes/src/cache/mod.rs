@@ -1,26 +1,54 @@
-//! Local copies of znodes that follow all changes.
+//! Local copies of znodes that follow all changes. [The guide](crate::guide::caches) shows how to
+//! use them.
 //!
 //! A cache sets one persistent watch, and then reads its znodes. It reads a znode again after each
 //! event, because events contain no data. After a lost connection, it compares its copy with the
 //! server, because the events of that time are lost.
 //!
+//! # Guarantees
 //! A cache contains the state of one server, which may be slightly behind the leader. A
-//! [`Snapshot`] contains each transaction completely or not at all, unless the znodes change all
-//! the time. Caches leave out the bookkeeping znodes whose names begin with `.zk-`.
+//! [`Snapshot`] contains each transaction completely or not at all. The exception is a cache whose
+//! znodes change without a break: some of its znodes may then be newer than others.
+//! [`Snapshot::zxid`] is the transaction up to which the snapshot contains everything.
+//!
+//! A znode that was deleted and created again is reported as a deletion and a creation, even if
+//! that happened while the client had no connection.
+//!
+//! A cache creates no znodes, and works with the znodes of any client. It leaves out the
+//! bookkeeping znodes whose names begin with `.zk-`.
+//!
+//! # Failures
+//! After a lost connection or an expired session, the cache reports what has changed meanwhile, and
+//! then [`Change::Synced`].
 //!
 //! | Situation | Contents | `ready()` | `is_stale()` |
 //! |---|---|---|---|
-//! | no connection | stay | waits | true |
-//! | the znode is unreadable, or the cache is too large | stay | fails | true |
+//! | no connection | are kept | waits | true |
+//! | the znode is unreadable, or the cache is too large | are kept | fails | true |
 //! | a znode below it is unreadable | lack that znode | returns | true |
 //!
-//! After a failure, the cache logs a warning and tries again. It ends only with its client, or with
-//! the session if it was started from a [`SessionRef`](zk_client::SessionRef).
+//! After a failure, the cache logs a warning and retries. It also retries a znode that it could not
+//! read. `changed()` and `changes()` fail only when the cache ends. It ends only with its client,
+//! or with the session if it was started from a [`SessionRef`](zk_client::SessionRef).
 //!
 //! Servers send no events for a znode while the client may not read it. So a cache checks every 30
 //! seconds whether the ACL of its top znode has changed, and then reads everything again. If only a
 //! znode below was unreadable, the cache misses the changes of that time until the znode changes
 //! again or the client reconnects.
+//!
+//! # Cost
+//! A cache needs one watch, one read for each change, one request every 30 seconds for the check of
+//! the ACL, and memory up to [`max_bytes`](CacheOptions::max_bytes). A slow reader needs no queue,
+//! because it gets the difference between the last snapshot that it has seen and the newest one.
+//!
+//! After a reconnect, a cache iterates over its whole copy, and a [`TreeCache`] sends two requests
+//! for each znode that has children. [`zk-server`](crate::guide::extensions) replies with only the
+//! data that has changed, and with a few hundred names for each deleted znode. Apache's server
+//! cannot do that, so the cache reads every znode again.
+//!
+//! The cache yields to other tasks after about a hundred znodes, and so does the stream of
+//! `changes()`. Your own loop over a snapshot does not yield, and neither does dropping the last
+//! clone of a snapshot. So follow a large cache with `changes()`.
 
 pub(crate) mod child_listing;
 pub(crate) mod index;
@@ -43,9 +71,9 @@ macro_rules! cache {
     ($(#[$doc:meta])* $name:ident($scope:expr) -> $contents:ty = $view:expr) => {
         $(#[$doc])*
         ///
-        /// The znode does not need to exist. The [module](crate::cache) describes the behaviour
-        /// after failures. Clones are cheap. Each clone records separately which changes it has
-        /// [seen](Self::changed).
+        /// The znode does not need to exist. [The guide](crate::guide::caches) shows how to use a
+        /// cache, and [the module](crate::cache) has its guarantees, failures and costs. Clones are
+        /// cheap. Each clone records separately which changes it has [seen](Self::changed).
         #[derive(Debug, Clone)]
         pub struct $name(ZnodeCache);
 
@@ -67,6 +95,7 @@ macro_rules! cache {
             }
 
             /// Waits until the cache is connected and has read its znodes. Returns the contents.
+            /// This waits during each outage, so serve requests from [`current`](Self::current).
             ///
             /// # Errors
             /// The reason why the cache has ended, or why its last attempt has failed. In the
@@ -97,8 +126,8 @@ macro_rules! cache {
                 $view(self.0.snapshot())
             }
 
-            /// Whether the contents may be outdated or incomplete. On a read-only server, they
-            /// always may.
+            /// Whether the contents may be outdated or incomplete. This is always `true` while the
+            /// client is connected to a read-only server.
             #[must_use]
             pub fn is_stale(&self) -> bool {
                 self.0.is_stale()

@@ -62,7 +62,8 @@ impl CachedNode {
         &self.data
     }
 
-    /// The Stat. Its fields about children are as old as the last change of the data.
+    /// The Stat. Its fields about children, such as `num_children`, can be outdated, because the
+    /// cache does not read a znode again when only its children change.
     #[must_use]
     pub const fn stat(&self) -> &Stat {
         &self.stat
@@ -306,7 +307,7 @@ impl Iterator for Differences {
         let mut new = self.new.node_at(self.new_index);
         match (old, new) {
             (None, None) => return None,
-            // Of two different paths, the later one waits for another call.
+            // If the paths differ, handle the smaller one now, and the other in a later call.
             (Some(before), Some(after)) => match compare_paths(before.path(), after.path()) {
                 Ordering::Less => new = None,
                 Ordering::Equal => {}

@@ -58,7 +58,8 @@ const UNPUBLISHED_ROUNDS_MAX: u32 = 4;
 /// cause, because the client closes the connection if a reply is too long.
 const CONNECTION_LOSSES_MAX: u32 = 8;
 
-/// The pause between two checks of the ACLs. It is short after a refused read, and then doubles.
+/// The interval between two checks of the ACLs after a refused read. It doubles with each check, up
+/// to the normal interval.
 const ACL_PAUSE_MIN: Duration = Duration::from_millis(250);
 
 /// Estimated memory of a znode in bytes, without its path and data.
@@ -322,7 +323,7 @@ impl<'a> CacheUpdater<'a> {
         Ok(())
     }
 
-    /// Handles events during the wait, because their queue is short.
+    /// Waits for a reply, and handles events meanwhile, because their queue could overflow.
     async fn wait_for_reply<T>(&mut self, reply: impl Future<Output = T>) -> Result<T> {
         let mut reply = std::pin::pin!(reply);
         loop {
@@ -334,7 +335,7 @@ impl<'a> CacheUpdater<'a> {
         }
     }
 
-    /// Lets other tasks run if the budget is used up, and handles the events of that time.
+    /// Yields if Tokio's budget is used up, and then handles the events that have arrived.
     async fn share_thread(&mut self) -> Result<()> {
         consume_budget().await;
         self.drain_events()
@@ -350,7 +351,7 @@ impl<'a> CacheUpdater<'a> {
 
     fn on_event(&mut self, event: Option<Result<CacheEvent>>) -> Result<()> {
         match event.ok_or(Error::Stopped)?? {
-            // The status stays until a server answers the read of the root.
+            // Read the root again, so that the status stays `Loading` until a server answers.
             CacheEvent::Disconnected => {
                 self.report_loading();
                 self.mark_root_outdated(ReadDepth::Node);
@@ -367,7 +368,7 @@ impl<'a> CacheUpdater<'a> {
         Ok(())
     }
 
-    /// Handles a time in which the watch has missed events.
+    /// Marks everything as outdated, because the watch may have missed events.
     fn on_gap(&mut self) {
         if self.is_complete {
             self.is_complete = false;
@@ -432,7 +433,8 @@ impl<'a> CacheUpdater<'a> {
         if is_root {
             self.root_acl_version = read.node.as_ref().map(|node| match depth {
                 ReadDepth::Tree => node.stat.aversion,
-                // A root that an event has revealed may have been unreadable since its creation.
+                // Only the root was read, so keep the old version. For a new root, assume 0: if its
+                // ACL has changed since its creation, the next check reads the whole tree.
                 ReadDepth::Node => self.root_acl_version.unwrap_or(0),
             });
         }

@@ -38,8 +38,8 @@ options! {
     /// [`TreeCache`](crate::TreeCache).
     CacheOptions {
         /// Sets the limit for the memory of the cache, in bytes. A cache that needs more fails with
-        /// [`Error::CacheTooLarge`](crate::Error::CacheTooLarge), and tries again after a second
-        /// for each megabyte. Default: 256 MiB.
+        /// [`Error::CacheTooLarge`](crate::Error::CacheTooLarge), and retries after one second for
+        /// each megabyte of this limit. Default: 256 MiB.
         max_bytes(usize): usize = 256 << 20;
     }
 }

@@ -1,8 +1,8 @@
 //! The values that stores have published: one sequential znode for each revision.
 //!
-//! A value that is written directly has no revision, and neither has its deletion by empty data.
-//! So the next publisher after such a deletion writes the directory. Revisions that are older than
-//! this write are still listed, but no client starts with them.
+//! A client can delete the value by writing empty data, which leaves no revision. So the next
+//! publisher marks that deletion by writing the history's directory. Revisions that are older than
+//! this mark are still listed, but a new client does not fall back to them.
 
 use std::ops::ControlFlow;
 
@@ -41,7 +41,8 @@ impl RevisionHistory<'_> {
         Ok(children.map(|children| self.parse_numbers(&children.names)))
     }
 
-    /// Reads a revision. An empty one gets the current value, if one transaction has written both.
+    /// Reads a revision. The revision of a large value is empty until a publisher fills it. This
+    /// then returns the current value, if the transaction that created the revision also wrote it.
     pub(super) async fn read(self, number: i32) -> zk_client::Result<Node> {
         let mut node = self.zk.get(self.revision_path(number)).await?;
         if node.data.is_empty() {

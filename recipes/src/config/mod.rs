@@ -6,9 +6,9 @@
 //!  <path>/history/v-0000000017   each value that was published
 //! ```
 //!
-//! One transaction sets the value and creates its revision. A request may be too short for two
-//! copies of a large value. Such a revision is created empty, and the same or the next publisher
-//! fills it.
+//! One transaction sets the value and creates its revision. Two copies of a large value may exceed
+//! the size limit of a request. So the revision of a large value is created empty, and the same or
+//! the next publisher fills it.
 
 mod history;
 mod local_file;

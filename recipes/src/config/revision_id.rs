@@ -1,8 +1,9 @@
-//! The condition of a publication.
+//! The id with which `publish_if` detects that another client has written.
 //!
-//! The id is the zxid of the last write to the value or to the staged value. A number of the
-//! history would miss direct writes, and publishers who may not use the history. The version of the
-//! znode would begin again after a deletion.
+//! The id is the zxid of the last write to the value or to the staged value. The number of a
+//! revision in the history would not work, because direct writes create none, and neither do
+//! publishers that may not use the history. The version of the znode would not work either, because
+//! it restarts at zero after a deletion.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,12 +1,13 @@
 //! Publishes configuration.
 //!
 //! Each call reads the znodes, and then commits one transaction that fails if they have changed. It
-//! begins again after such a conflict. So the value, its revision and the end of a rollout change
-//! together, without a lock. The transaction applies exactly once, because a repeated write could
-//! replace the later value of another publisher.
+//! retries after such a conflict. So the value, its revision and the end of a rollout change
+//! together, without a lock. The transaction applies exactly once, because a blindly retried write
+//! could replace the later value of another publisher.
 //!
-//! The version of the staged znode starts at zero in each rollout. So each transaction that ends a
-//! rollout also writes the value, whose version shows a promotion that its rollout is over.
+//! The version of the staged znode starts at zero in each rollout, so it cannot tell one rollout
+//! from the next. Therefore each transaction that ends a rollout also writes the value. A
+//! concurrent promotion checks the version of the value, so it fails if its rollout has ended.
 
 use std::time::SystemTime;
 
@@ -29,15 +30,14 @@ use crate::support::stale_reads::sync_unless_read_only;
 /// The number of revisions that the history keeps.
 const REVISIONS_MAX: usize = 100;
 
-/// A second request writes the revision of a longer value.
+/// The longest value whose revision is written in the same transaction. For a longer value, the
+/// revision is created empty, and a second request fills it.
 const INLINE_REVISION_BYTES_MAX: usize = 16 << 10;
 
 /// Publishes values of type `T` and keeps their history. A [`Config`](crate::Config) follows these
 /// values.
 ///
-/// A publisher needs the permissions READ and WRITE on the path. Revisions and rollouts also need
-/// CREATE and DELETE. A publisher that cannot use the history publishes without a revision, and
-/// logs a warning. Revisions and the staged value have no more readers than the path.
+/// [The guide](crate::guide::configuration) shows how to use it.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -50,6 +50,33 @@ const INLINE_REVISION_BYTES_MAX: usize = 16 << 10;
 /// assert_eq!(store.get().await?, Some(100));
 /// # Ok(()) });
 /// ```
+///
+/// # Guarantees
+/// The history keeps the last 100 values that a store has published. It lacks values that a client
+/// has written directly to the znode.
+///
+/// [`publish`](Self::publish) and [`publish_if`](Self::publish_if) write only the fields of `T`.
+/// [`rollback`](Self::rollback) and [`promote`](Self::promote) copy the bytes, so they keep fields
+/// that `T` does not have.
+///
+/// A store with a [check](ConfigStoreOptions::check) refuses to write an invalid value, but can
+/// still read one.
+///
+/// # Permissions
+/// A publisher needs the permissions READ and WRITE on the path. Revisions and rollouts also need
+/// CREATE and DELETE. A publisher that may not use the history publishes without a revision, and
+/// logs a warning; `publish_if` still detects conflicts then. Revisions and the staged value are
+/// [as protected as the path](crate::guide::acls), so they have no additional readers.
+///
+/// # Znodes
+/// ```text
+/// <path>                        the current value, by default as plain JSON
+/// <path>/staged                 the staged value and its share
+/// <path>/history/v-<sequence>   each published value
+/// ```
+///
+/// # Cost
+/// Each publication lists the history, which has at most 100 names.
 #[derive(Debug)]
 pub struct ConfigStore<T, C = Json> {
     zk: Handle,
@@ -138,11 +165,13 @@ impl<T, C> ConfigStore<T, C> {
     }
 
     /// Like [`publish`](Self::publish), but only if the configuration still has this revision. So
-    /// an editor replaces no value and ends no rollout that another one has written since the read.
+    /// an editor cannot overwrite a value, or end a rollout, that another editor has written since
+    /// the read. The command `zk config get --revision` prints the revision for
+    /// `zk config set --if-revision`.
     ///
-    /// A rollout that begins during this call can count as the later write, and then stays. The
-    /// servers compare versions, so they can miss that the path is deleted and created again during
-    /// this call.
+    /// If another client stages a value during this call, both calls can succeed. The rollout then
+    /// counts as the later write, and continues. If the path is deleted and created again during
+    /// this call, the conflict can go unnoticed, because the servers compare only versions.
     ///
     /// ```
     /// # use zk_recipes::*;
@@ -192,7 +221,8 @@ impl<T, C> ConfigStore<T, C> {
     {
         check_path(&self.path)?;
         sync_unless_read_only(&self.zk, &self.path).await?;
-        // Read the value last: the id must not belong to a rollout that follows a later value.
+        // Read the value last. In the other order, another client could publish and stage between
+        // the reads, and this would return the old value with an id that is still current.
         let staged = self.zk.exists(self.staged_path()).await?;
         let node = self.zk.get(&*self.path).optional().await?;
         let stat = node.as_ref().map(|node| &node.stat);
@@ -245,9 +275,9 @@ impl<T, C> ConfigStore<T, C> {
     }
 
     /// Begins a staged rollout. The given share of the clients, from 0 to 1, uses the value, and
-    /// the other clients keep the current value. Call this again to change the share.
-    /// [`promote`](Self::promote) publishes the value to all clients, and
-    /// [`withdraw`](Self::withdraw) ends the rollout.
+    /// the other clients keep the current value. Call this again to change the share. A client that
+    /// has the staged value keeps it when the share grows. [`promote`](Self::promote) publishes the
+    /// value to all clients, and [`withdraw`](Self::withdraw) ends the rollout.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the share is not between 0
@@ -283,7 +313,8 @@ impl<T, C> ConfigStore<T, C> {
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
             self.sync().await?;
-            // Read the value first: its version must not belong to a later rollout.
+            // Read the value before the staged znode. If the rollout ends after this read, the
+            // version of the value changes, and the transaction fails.
             let current = self.zk.get(&*self.path).await?.stat;
             let node = self.zk.get(self.staged_path()).await?;
             let staged = StagedValue::decode(&node.data)?;
@@ -348,7 +379,8 @@ impl<T, C> ConfigStore<T, C> {
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
             self.sync().await?;
-            // Read the value first: its version must not belong to a later rollout.
+            // Read the value before the staged znode. If the rollout ends after this read, the
+            // version of the value changes, and the transaction fails.
             let current = self.zk.exists(&*self.path).await?;
             let staged = self.zk.exists(self.staged_path()).await?;
             let revision = RevisionId::from_stats(current.as_ref(), staged.as_ref());
@@ -388,7 +420,8 @@ impl<T, C> ConfigStore<T, C> {
                     is_written => return is_written,
                 }
             }
-            // The ACL of the staged znode does not fit, so another rollout begins.
+            // The staged znode has other readers than the value, or this client may not write it.
+            // So replace the znode, which begins a new rollout.
             txn = self.prepare_withdrawal().await?;
         }
         let copy = self.zk.with_acl_of(&self.path).await?;
@@ -401,7 +434,8 @@ impl<T, C> ConfigStore<T, C> {
         let Some(current) = self.zk.get(&*self.path).optional().await? else {
             return Ok(txn);
         };
-        // After the write, the zxid of the value no longer identifies an empty revision.
+        // An empty revision is matched with its value by the zxid. Writing the value again changes
+        // that zxid, so fill the revision first.
         if current.data.len() > INLINE_REVISION_BYTES_MAX
             && let Err(error) = self.revisions().complete().await
         {

@@ -1,4 +1,5 @@
-//! The options of a store. Its check is no part of its codec, so it can read an invalid value.
+//! The options of a store. The check is separate from the codec, so that a store can still read a
+//! value that the check rejects.
 
 use std::fmt;
 use std::sync::Arc;

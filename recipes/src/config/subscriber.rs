@@ -2,10 +2,10 @@
 //!
 //! One cache follows the published and the staged value, so a promotion appears as one change. A
 //! task decodes and checks both values, and gives only a valid one to the readers. So a wrong
-//! publication cannot stop a running program. It cannot prevent a start either, because a new
-//! client then reads the history or its local file.
+//! publication cannot stop a running program. A client that starts meanwhile looks for a valid
+//! value in the recent history and in its local file.
 //!
-//! Each client computes from its name whether it takes part in a rollout. So the publisher needs no
+//! Each client computes from its id whether it takes part in a rollout. So the publisher needs no
 //! list of the clients.
 
 use std::convert::Infallible;
@@ -44,18 +44,20 @@ use crate::support::stream::named_stream;
 options! {
     /// Options of a [`Config`]. Its codec only needs to be a [`Decoder`].
     ConfigOptions<C = Json> {
-        /// Sets a local file for the last valid value. If a program starts while no server is
-        /// reachable, it uses this value until it reaches one. An existing file keeps its mode, and
-        /// a new file gets the mode 600. If the value is deleted, the client adds `.deleted` to the
-        /// name of the file. Default: none.
+        /// Sets a local file for the last valid published value. A staged value is never written to
+        /// it. If a program starts while no server is reachable, it uses the value in the file
+        /// until it reaches one. An existing file keeps its mode, and a new file gets the mode 600.
+        /// If the value is deleted, the client adds `.deleted` to the name of the file. Default:
+        /// none.
         file(impl Into<PathBuf>) in Some: Option<PathBuf> = None;
         /// Sets whether a new [`Config`] that finds an invalid value starts with the newest valid
         /// one in the history. Default: `true`.
         history(bool): bool = true;
-        /// Sets how many revisions a new [`Config`] goes back in the history if it finds an invalid
-        /// value. If all of them are invalid too, [`ready`](Config::ready) fails. That stops the
-        /// rollout of a program whose check rejects the values in use. The limit does not apply to
-        /// the [file](Self::file). Default: 3.
+        /// Sets how many earlier revisions a new [`Config`] tries if it finds an invalid value. The
+        /// limit exists because an old value can be harmful: it may name a database that no longer
+        /// exists. If all these revisions are invalid too, [`ready`](Config::ready) fails. That
+        /// stops the deployment of a version whose stricter check rejects the values in use. The
+        /// limit does not apply to the [file](Self::file). Default: 3.
         max_fallback_revisions(usize): usize = 3;
         /// Sets how long a new [`Config`] without a connection waits before it uses the file.
         /// Default: 3 seconds.
@@ -107,19 +109,7 @@ type ValueDecoder<T> = Box<dyn Decoder<T> + Send + Sync>;
 /// publishes. The znode contains only the value, so any client can also write it. The format is
 /// JSON, unless you pass a [codec](ConfigOptions::codec).
 ///
-/// If a value cannot be decoded or fails the [check](ConfigOptions::check), the `Config` logs a
-/// warning and keeps the last valid value. It also keeps this value while there is no connection,
-/// while it may not read the znode, and after the znode was deleted. Instead of an invalid staged
-/// value, it uses the published one.
-///
-/// A new `Config` that finds an invalid value starts with the last valid one, from the
-/// [latest revisions](ConfigOptions::max_fallback_revisions) or from its
-/// [file](ConfigOptions::file).
-///
-/// It does not start with a value that was deleted or emptied, with three exceptions:
-/// - The process has missed the deletion, still has its file, and cannot read the znode.
-/// - The process has missed the deletion, still has its file, and the next value is invalid.
-/// - The value was emptied, and the next one is invalid and was written without a `ConfigStore`.
+/// [The guide](crate::guide::configuration) shows how to use it.
 ///
 /// Clones are cheap. Each clone records separately which values it has [seen](Self::changed).
 ///
@@ -135,6 +125,37 @@ type ValueDecoder<T> = Box<dyn Decoder<T> + Send + Sync>;
 /// assert_eq!(limits.current().unwrap().connections, 100);
 /// # Ok(()) });
 /// ```
+///
+/// # Guarantees
+/// A `Config` uses a value only if it can decode the value and the [check](ConfigOptions::check)
+/// accepts it. Otherwise, or if the check panics, it logs a warning and keeps the last valid value.
+/// It also keeps that value while there is no connection, while it may not read the znode, and
+/// after the znode was deleted or emptied. If a staged value is invalid, it uses the published one.
+/// In all these cases, [`is_stale`](Self::is_stale) is true. After a reconnect, it reads the newest
+/// value. Several quick changes can appear as one.
+///
+/// When a staged value is withdrawn, a `Config` returns to its last valid published value, or to
+/// `None` if it has never had one.
+///
+/// # Starting with an invalid value
+/// A new `Config` that finds an invalid value starts with the newest valid one among the
+/// [latest revisions](ConfigOptions::max_fallback_revisions), or with the value in its
+/// [file](ConfigOptions::file). It is then stale, and logs a warning that names the revision and
+/// its age, or the file. The history lacks values that were written without a `ConfigStore`. If the
+/// file has such a value, that value may be newer than all revisions, so the `Config` prefers the
+/// file.
+///
+/// # Starting after a deletion
+/// A new `Config` normally does not start with a value that was deleted or emptied, and waits for
+/// the next publication instead. For this reason, a `Config` that sees the deletion renames its
+/// file to `<file>.deleted`. A deleted value can still be used in three cases:
+///
+/// - The process was down during the deletion, so it still has its file. At its start, it reaches
+///   no server or may not read the znode.
+/// - The process was down during the deletion, so it still has its file. The value that was
+///   published after the deletion is invalid.
+/// - The value was emptied. The next value is invalid and was written without a `ConfigStore`, so
+///   the history does not show the deletion.
 pub struct Config<T>(LocalCopy<Option<Arc<T>>>);
 
 impl<T> Clone for Config<T> {
@@ -204,8 +225,12 @@ impl<T: Send + Sync + 'static> Config<T> {
         }))
     }
 
-    /// Waits until a value is published and the client has read it from a server. Returns that
-    /// value.
+    /// Waits until a value is published, the client has read it from a server, and the client is
+    /// connected. Returns that value.
+    ///
+    /// Call this at the start, and [`current`](Self::current) in a request. Without a
+    /// [file](ConfigOptions::file), this call waits for the whole of each outage, even if the
+    /// `Config` already has a value.
     ///
     /// This returns a [stale](Self::is_stale) value, the last valid one, in three cases: the
     /// published value is invalid, it was deleted after this `Config` had read it, or there is a
@@ -222,15 +247,18 @@ impl<T: Send + Sync + 'static> Config<T> {
         self.0.wait_for(Clone::clone).await
     }
 
-    /// The last valid value. A withdrawn value does not count.
+    /// The last valid value. This never waits, so it also works during an outage. It is `None`
+    /// before the first valid value, and after the withdrawal of a staged value if no valid value
+    /// was published.
     #[must_use]
     pub fn current(&self) -> Option<Arc<T>> {
         self.0.current()
     }
 
-    /// Whether [`current`](Self::current) may differ from the value on the servers. The client then
-    /// has no connection or may not read the value, or the value is invalid or deleted. A staged
-    /// value that this client has refused counts too.
+    /// Whether [`current`](Self::current) may differ from the value on the servers. This is `true`
+    /// if the client has no connection, may not read the value, or has rejected a published or
+    /// staged value as invalid. It is also `true` if the client still uses a value that was
+    /// deleted.
     #[must_use]
     pub fn is_stale(&self) -> bool {
         self.0.is_stale()
@@ -297,7 +325,8 @@ impl<T> ConfigUpdater<T> {
         let scope = CacheScope::NodeAndChild(STAGED_NODE);
         let mut cache = ZnodeCache::start(zk, self.path.clone(), scope, CacheOptions::default());
         if !zk.is_connected() {
-            // The file may be outdated, so a server comes first. The loop reports any failure.
+            // The file may be outdated, so wait a while for a server before using it. The loop
+            // below reports any failure.
             let _synced = timeout(
                 self.options.file_fallback_timeout,
                 cache.wait_until_synced(),
@@ -332,7 +361,8 @@ impl<T> ConfigUpdater<T> {
     async fn on_snapshot(&mut self, zk: &Handle, snapshot: &Snapshot, mut status: CopyStatus) {
         let staged = self.decode_staged(snapshot);
         if let (Err(_), CopyStatus::Synced { is_partial, .. }) = (&staged, &mut status) {
-            // Otherwise the client would look like a healthy part of the rollout.
+            // Report the rejected staged value as stale. Otherwise an operator would conclude that
+            // the value works on this client.
             *is_partial = true;
         }
         self.staged = staged.unwrap_or(None);
@@ -360,7 +390,8 @@ impl<T> ConfigUpdater<T> {
         }
     }
 
-    /// Keeps the value for the running program, but not for its next start.
+    /// Handles a deleted or emptied value. The running program keeps its value, but the file is
+    /// renamed, so that the next start does not use it.
     async fn on_deleted(&mut self) {
         if self.published.is_some() {
             warn!(
@@ -387,8 +418,9 @@ impl<T> ConfigUpdater<T> {
         }
     }
 
-    /// Finds the value that the clients use which have run since before the invalid one.
-    /// `invalid_zxid` is the write of the invalid value.
+    /// Looks for the last valid value in the file and in the history, for a client that starts
+    /// while the published value is invalid. Clients that were already running have kept that
+    /// value, so this client should use it too. `invalid_zxid` is the zxid of the invalid write.
     async fn restore_last_valid(&mut self, zk: &Handle, invalid_zxid: Zxid) {
         self.read_file().await;
         if self.options.history {
@@ -420,8 +452,9 @@ impl<T> ConfigUpdater<T> {
         self.published = Some(revision.config);
     }
 
-    /// Returns the newest valid revision within the limit, unless the value from the file may be
-    /// newer. That is so if the history lacks this value, because somebody has written it directly.
+    /// Returns the newest valid revision within `max_fallback_revisions`. Returns `None` if the
+    /// file has a value that the history lacks. That value was written without a `ConfigStore`, so
+    /// it may be newer than all revisions.
     async fn read_history(
         &self,
         zk: &Handle,
@@ -444,7 +477,8 @@ impl<T> ConfigUpdater<T> {
         let max_fallback_revisions = self.options.max_fallback_revisions;
         let mut revisions_back = 0;
         let valid = history.find_newest(|number, node| {
-            // The invalid value has a revision of its own, unless it was written directly.
+            // Count only the revisions before the invalid value. That value has a revision too,
+            // unless it was written without a `ConfigStore`.
             revisions_back += usize::from(node.stat.czxid < invalid_zxid);
             if revisions_back > max_fallback_revisions {
                 warn!(
@@ -575,7 +609,8 @@ impl<T> ConfigUpdater<T> {
     }
 }
 
-/// Runs code of the application. The other tasks of this thread continue on another one meanwhile.
+/// Runs a decoder or check of the application, which may block. A multi-threaded runtime moves the
+/// other tasks of this thread to another thread meanwhile.
 fn allow_blocking<T>(work: impl FnOnce() -> T) -> T {
     match runtime::Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
