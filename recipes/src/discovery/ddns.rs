@@ -87,6 +87,7 @@ pub enum Record {
 
 /// The services of a [`Registry`](crate::Registry) as DNS names. A DNS server can answer queries
 /// from this value without sending a request to ZooKeeper.
+/// [The guide](crate::guide::discovery#names-in-dns) shows how to use it.
 ///
 /// A service with the name `web.example.com` has an `A`, `AAAA` or `SRV` record for each instance
 /// that is [in service](ServiceInstance::is_in_service). These optional fields of an instance's
@@ -98,12 +99,28 @@ pub enum Record {
 /// | `priority` | hosts with a higher number are used only if there are no others | 0 |
 /// | `healthy` | whether the host works; the host or a health check sets this | `true` |
 ///
-/// The name of the instance `host-1` of this service is `host-1.web.example.com`. Without a
-/// connection, the names stay as they are.
+/// This works for every instance that a `Registry`, Curator or Spring Cloud registers. Unhealthy
+/// hosts are left out, but never more than
+/// [`max_unhealthy_share`](DdnsOptions::max_unhealthy_share) of a service. A crashed instance
+/// disappears when its session expires.
 ///
-/// The data of a service's znode can list fixed addresses, such as `10.0.0.7:80 10.0.0.8:80`.
-/// They outlast the instances, because a registry creates a persistent znode. Curator creates a
-/// container instead, so [publish](crate::Registry::publish) the fixed hosts of its services.
+/// | Query | Answer |
+/// |---|---|
+/// | `A`, `AAAA` for `web.example.com` | the addresses of its instances |
+/// | `SRV` for `web.example.com` or `_http._tcp.web.example.com` | their host names and ports |
+/// | `A`, `AAAA` for `host-1.web.example.com` | the address of the instance `host-1` |
+///
+/// In the host name of an instance, each character of the id that is not a letter or a digit
+/// becomes a hyphen. So the ids `h.1` and `h-1` have the same host name. An `SRV` record has the
+/// instance's `port`, or else its `sslPort`.
+///
+/// The answers come from [a cache](crate::cache), so they can be a moment behind the registry.
+/// Without a connection, the names stay as they are, and they catch up after the reconnect.
+///
+/// The data of a service's znode can list fixed addresses, such as `10.0.0.7:80 10.0.0.8:80`. They
+/// outlast the instances, because a registry creates a persistent znode. If Curator has created the
+/// znode, it is a container, which the servers delete after its last instance. Add the fixed hosts
+/// of such a service with [`Registry::publish`](crate::Registry::publish) instead.
 ///
 /// ```
 /// # use zk_recipes::{discovery::*, *};
@@ -175,7 +192,8 @@ impl Ddns {
     /// Waits until a service or an instance is added, removed or changed.
     ///
     /// # Errors
-    /// As [`ready`](Self::ready).
+    /// An invalid argument or option, or the reason why the cache of the names has ended, such as a
+    /// closed client.
     ///
     /// # Cancel safety
     /// If you drop the future, the next call reports the change.
@@ -285,8 +303,8 @@ impl DnsNames {
 
     /// Returns the hosts of a service, or `None` if the name does not exist.
     ///
-    /// If a name does not exist, resolvers conclude that no longer name exists either. So every
-    /// parent of a service exists, without hosts.
+    /// If a name does not exist, resolvers conclude that no name below it exists either. So each
+    /// parent domain of a service counts as existing, without hosts.
     fn service_hosts(&self, name: &str) -> Option<Vec<&DnsHost>> {
         let labels = reverse_labels(name);
         let nodes = self.hosts.range((labels.clone(), String::new())..);

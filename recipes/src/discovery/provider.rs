@@ -5,8 +5,9 @@
 //! as much as its strategy.
 //!
 //! A crashed instance stays registered until its session expires. So the table also counts the
-//! consecutive failures that users report, and leaves out a failing instance for a while. A count
-//! of all failures would also leave out healthy instances, in place of the broken one.
+//! consecutive failures that users report, and leaves out a failing instance for a while. If it
+//! counted all failures, occasional errors would exclude healthy instances too, and they would use
+//! up the share that may be left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -41,19 +42,24 @@ options! {
         /// Default: `30s`.
         cooldown(Duration): Duration = Duration::from_secs(30), as "humantime_serde";
         /// Sets the largest share of the instances that are left out because of failures. If more
-        /// instances fail, the cause is probably on this side. Leaving all of them out would also
-        /// overload the others. Default: 0.5.
+        /// instances fail, the cause is probably in the caller or its network. Leaving all of them
+        /// out would also overload the others. Default: 0.5.
         max_failed_share(f64): f64 = 0.5;
     }
 }
 
-/// Follows the instances of a service and chooses one of them for each use.
+/// Follows the instances of a service and chooses one of them for each use: a client-side load
+/// balancer. [The guide](crate::guide::discovery#call-a-service) shows how to use it.
 ///
 /// The provider leaves out instances that are not [in service](ServiceInstance::is_in_service), and
 /// instances that have [failed](Chosen::failed) too often. It never leaves out more than a
-/// [share](ProviderOptions::max_failed_share) of the instances because of failures. Without a
-/// connection to ZooKeeper, it uses the instances that it already knows. Clones share the
-/// instances, their failures and the strategy.
+/// [share](ProviderOptions::max_failed_share) of the instances because of failures. That share is
+/// rounded down, so by default a service's only instance is never left out. The provider also
+/// leaves out znodes that it cannot decode, with a warning.
+///
+/// Without a connection to ZooKeeper, the provider uses the instances that it already knows, and
+/// [`is_stale`](Self::is_stale) is true. Clones share the instances, their failures and the
+/// strategy.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -123,7 +129,8 @@ impl<P: DeserializeOwned> Provider<P> {
     /// Waits until an instance is added, removed or changed.
     ///
     /// # Errors
-    /// As [`ready`](Self::ready).
+    /// An invalid argument or option, or the reason why the provider has ended, such as a closed
+    /// client.
     ///
     /// # Cancel safety
     /// If you drop the future, the next call reports the change.
@@ -320,7 +327,8 @@ impl<P> InstanceTable<P> {
         }
     }
 
-    /// A cooldown continues, because the use may have begun before the failures.
+    /// Resets the count of failures. A success does not end a cooldown, because the successful call
+    /// may have begun before the failures.
     fn on_success(&mut self, used: &Candidate<P>) {
         let failures = self.failures.get(&used.name);
         let is_counting = failures.is_some_and(|failures| failures.cooldown_end.is_none());
@@ -329,7 +337,8 @@ impl<P> InstanceTable<P> {
         }
     }
 
-    /// The result of a use does not count for a later registration with the same id.
+    /// Whether the registration that `used` came from is still in service. A later registration
+    /// with the same id is a new process, so the results of earlier calls do not count for it.
     fn is_in_service(&self, used: &Candidate<P>) -> bool {
         self.instances.get(&used.name).is_some_and(|known| {
             known.is_in_service && Arc::ptr_eq(&known.candidate.user_count, &used.user_count)

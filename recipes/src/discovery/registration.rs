@@ -92,7 +92,8 @@ impl<P> Registration<P> {
         self.node.path()
     }
 
-    /// Whether the instance is registered, according to the last replies and events.
+    /// Whether the instance is registered, according to the last replies and events. This sends no
+    /// request, so it suits a status page.
     #[must_use]
     pub fn is_present(&self) -> bool {
         self.node.is_present()
@@ -111,7 +112,7 @@ impl<P> Registration<P> {
     }
 
     /// Waits until the registration ends, and returns the reason: another client has replaced the
-    /// instance, or the handle gets no further session.
+    /// instance, or the client cannot get another session, for example because it is closed.
     ///
     /// # Cancel safety
     /// Yes.

@@ -5,12 +5,12 @@
 //!  <base>/<service>/<id>   an instance as JSON; ephemeral if registered, persistent if published
 //! ```
 //!
-//! The znode of a service is no container, because the servers would delete its fixed addresses
-//! after its last instance.
+//! The znode of a service is not a container. The servers delete a container when its last child is
+//! gone, and the fixed addresses would be lost with it.
 //!
 //! A write reads the instance first, and commits a transaction that fails if the instance has
-//! changed. The transaction applies exactly once. A repeated write could undo a later write of
-//! another client, or apply a change twice.
+//! changed. The transaction applies exactly once. A blindly retried write could undo a later write
+//! of another client, or apply a change twice.
 
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
@@ -40,7 +40,8 @@ use crate::support::removal::delete_if_exists;
 use crate::support::stale_reads::sync_unless_read_only;
 
 /// The services below one path, in the format of Curator's service discovery and Spring Cloud
-/// ZooKeeper. `P` is the type of the payload of each instance.
+/// ZooKeeper. `P` is the type of the payload of each instance. [The guide](crate::guide::discovery)
+/// shows how to use a registry.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -57,6 +58,24 @@ use crate::support::stale_reads::sync_unless_read_only;
 ///     println!("{:?}:{:?}", instance.address, instance.port);
 /// }
 /// # Ok(()) });
+/// ```
+///
+/// # Guarantees
+/// An instance from [`register`](Self::register) is registered while its [`Registration`] exists,
+/// except between an expired session and the next one. A crashed instance stays registered until
+/// its session expires. An instance from [`publish`](Self::publish) outlives its process.
+///
+/// Each process needs its own id. A second registration with the same id replaces the first, whose
+/// [`ended`](Registration::ended) then returns.
+///
+/// The owner of an instance keeps a change by another client only if the field
+/// `registrationTimeUTC` is unchanged, as it is after [`update`](Self::update). The owner undoes
+/// any other write, because that write was meant for an earlier registration.
+///
+/// # Znodes
+/// ```text
+/// <base>/<service>        persistent; stays after its last instance has left
+/// <base>/<service>/<id>   an instance as JSON; ephemeral if registered, persistent if published
 /// ```
 #[derive(Debug)]
 pub struct Registry<P = Value> {
@@ -94,7 +113,8 @@ impl<P> Registry<P> {
         Ok(child_path(&self.service_path(service)?, id))
     }
 
-    /// Reads the sorted names of the children, which include all earlier writes.
+    /// Reads the sorted names of the children. It syncs first, so the result reflects all earlier
+    /// writes.
     async fn list(&self, path: &str) -> Result<Vec<String>> {
         let zk = self.zk.retrying();
         sync_unless_read_only(&zk, path).await?;
@@ -148,7 +168,8 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
                     let derived = zk.with_acl_of(&path).await?;
                     txn.delete(&path).op(derived.create(&path, &json))
                 }
-                // A new znode would have version zero, and accept a late `update` with old data.
+                // Overwrite the znode instead of replacing it. A new znode would start at version
+                // zero, so it could accept a late `update` that is based on old data.
                 Some(stat) => txn.op(zk.set(&path, &json).version(stat.version)),
             };
             let is_written = is_applied(writes.commit_once_without_results().await)?;
@@ -162,8 +183,8 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
 
     /// Changes a registered instance, for example its weight or whether it is enabled. Returns
     /// whether the instance is registered. The change lasts until the instance's process registers
-    /// it again. All other fields stay as they are, including those that `P` does not have. A
-    /// changed array is written as a whole.
+    /// it again, as it does after an expired session. All other fields stay as they are, including
+    /// those that `P` does not have. A changed array is written as a whole.
     ///
     /// If another client writes first, this calls `change` again. If the instance's znode is
     /// created again during this call, the changed old data can replace the new data. A
@@ -302,7 +323,8 @@ pub(super) fn read_instance<T: DeserializeOwned>(path: &str, json: &[u8]) -> Opt
         .ok()
 }
 
-/// Reads [`ServiceInstance::is_in_service`], whose field the user's type of payload may lack.
+/// Decodes the instance with a generic payload, and calls [`ServiceInstance::is_in_service`]. The
+/// application's payload type may lack the field with Spring Cloud's status.
 pub(super) fn is_in_service(json: &[u8]) -> bool {
     serde_json::from_slice(json).is_ok_and(|instance: ServiceInstance| instance.is_in_service())
 }

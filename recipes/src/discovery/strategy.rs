@@ -132,8 +132,9 @@ impl<P> Strategy<P> for Random {
     }
 }
 
-/// Uses the instance with the fewest users in this process. If several instances have the fewest
-/// users, it chooses one of them at random.
+/// Uses the instance with the fewest open calls, which are the [`Chosen`](super::Chosen) values
+/// that the provider and its clones have returned and that still exist. If several instances have
+/// equally few, it chooses one of them at random.
 ///
 /// ```
 /// # use zk_recipes::{discovery::*, *};
@@ -147,7 +148,8 @@ pub struct LeastLoaded;
 
 impl<P> Strategy<P> for LeastLoaded {
     fn choose<'a>(&self, candidates: &'a [Candidate<P>]) -> Option<&'a Candidate<P>> {
-        // No instance has fewer users than an idle one, so a lucky guess saves the search.
+        // No instance has fewer users than an idle one, so if a random instance is idle, skip the
+        // search.
         let guess = Random.choose(candidates)?;
         if guess.in_use() == 0 {
             return Some(guess);

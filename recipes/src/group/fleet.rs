@@ -8,9 +8,9 @@
 //! A deleted znode does not show whether its agent has failed or left.
 //!
 //! An agent that leaves on purpose adds a line at the top of an exit log before it deletes its
-//! znode. The hexadecimal czxids of its znodes tell it from an earlier or later process with the
-//! same id. The sum of the id's bytes selects the log, so that agents that leave together rarely
-//! conflict.
+//! znode. The line has the czxids of its first and last znode in hexadecimal, which distinguish the
+//! agent from an earlier or later process with the same id. The sum of the id's bytes selects the
+//! log, so that agents that leave together rarely conflict.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -47,7 +47,9 @@ options! {
     }
 }
 
-/// Machines or processes that start, stop and report their state.
+/// Machines or processes that start, stop and report their state. Unlike a [`Group`](crate::Group),
+/// a fleet tells a clean exit from a crash.
+/// [The guide](crate::guide::groups#tell-a-crash-from-a-clean-exit) shows how to use it.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -59,6 +61,24 @@ options! {
 /// assert!(agents.iter().map(|agent| agent.data()).eq(["load 0.7"]));
 /// # Ok(()) });
 /// ```
+///
+/// # Guarantees
+/// Each agent has [the guarantees of a `PersistentNode`](PersistentNode#guarantees). If its session
+/// expires or another client deletes its znode, the agent is reported as crashed, unless it returns
+/// within the [`grace`](FleetOptions::grace).
+///
+/// A stream of [`events`](Self::events) reports only the agents that it has seen online. To find
+/// the agents that ended while no supervisor was running, compare your own records with
+/// [`agents`](Self::agents).
+///
+/// # Znodes
+/// ```text
+/// <path>/agents/<id>   ephemeral; the state of an agent
+/// <path>/left/<0-15>   persistent; the latest clean exits
+/// ```
+///
+/// # Compatibility
+/// Curator and kazoo have no such recipe.
 #[derive(Debug, Clone)]
 pub struct Fleet {
     zk: Handle,
@@ -284,8 +304,9 @@ pub enum FleetEvent {
         id: String,
         /// The last state of the agent.
         state: Bytes,
-        /// Whether the agent has stopped on purpose. The fleet keeps 256 KiB of such records,
-        /// which are several thousand. A reader that is further behind sees a failure.
+        /// Whether the agent has stopped on purpose. The fleet remembers the last several thousand
+        /// clean exits (256 KiB). If a reader is further behind than that, it sees a clean exit as
+        /// a crash.
         has_left: bool,
     },
 }

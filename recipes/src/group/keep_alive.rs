@@ -13,8 +13,9 @@
 //!        └────────────┘
 //! ```
 //!
-//! A write cannot check which znode has a path. So the late write of a replaced owner can hit its
-//! successor's znode. The writer may be dead by then, so each owner rewrites its own data.
+//! A write names a path, and cannot check that the znode there is still the writer's own. So the
+//! late write of a replaced owner can change its successor's znode. The writer may be dead by then,
+//! so each owner watches its znode and restores its own data.
 
 use bytes::Bytes;
 use futures::TryFutureExt;
@@ -72,7 +73,7 @@ struct KeepAliveStatus {
 }
 
 impl KeepAliveStatus {
-    /// Returns the result of writing `revision`, or `None` while it is open.
+    /// Returns the result of writing `revision`, or `None` while the write is pending.
     fn result_of(&self, revision: u64) -> Option<Result<Stat>> {
         if let Some(error) = &self.fatal_error {
             return Some(Err(error.clone()));
@@ -172,7 +173,7 @@ impl KeepAliveNode {
             return Err(Error::after_write(error));
         }
 
-        // No attempt can succeed, so the old data returns.
+        // No retry can write data of this length, so go back to the old data.
         self.desired_data.send_modify(|desired| {
             if desired.number == number {
                 desired.number += 1;
@@ -229,7 +230,8 @@ struct KeepAliveTask {
     /// The revision of the last successful write.
     accepted: Option<DataRevision>,
     status: watch::Sender<KeepAliveStatus>,
-    /// Ends each wait, but no write: the owner must learn whether there is a znode to delete.
+    /// Interrupts the task while it waits, but never during a write, because the owner must learn
+    /// whether there is a znode to delete.
     stop: CancellationToken,
     node: Option<OwnedNode>,
     /// The czxid of the first znode that this task has created.
@@ -332,7 +334,7 @@ impl KeepAliveTask {
                 return Ok(());
             }
             ConflictPolicy::Replace if !is_first => return Err(Error::Replaced { path }),
-            // Persistent data belongs to another process.
+            // Never delete a persistent znode with data: no owner would recreate it.
             _ if owner.0 == 0 && stat.data_length > 0 => return Err(error.into()),
             ConflictPolicy::Replace => info!(path, %owner, "replacing another client's znode"),
         }
@@ -365,7 +367,9 @@ impl KeepAliveTask {
                     self.publish_status();
                 }
                 Ok(stat) => {
-                    // Curator does not rewrite its data, but creates a deleted znode again.
+                    // This write has changed the znode of a successor. If that is a Curator client,
+                    // it does not restore its data, but it does recreate a deleted znode. So delete
+                    // the znode.
                     if stat.ephemeral_owner != 0 {
                         delete_unless_newer(session, &path, stat.czxid).await?;
                     }
@@ -394,7 +398,7 @@ impl KeepAliveTask {
             && stat.czxid == czxid
         {
             if stat.mzxid != self.written_zxid {
-                // The pause limits the load if another process rewrites its data too.
+                // The backoff limits the load if another process rewrites its data too.
                 session.retry().back_off().await;
                 let node = session.get(&self.spec.path).optional().await?;
                 match node.filter(|node| node.stat.czxid == czxid) {
@@ -415,7 +419,8 @@ impl KeepAliveTask {
             None => false,
         };
         self.attempted = match &self.accepted {
-            // Data that the servers reject must not keep the znode from returning.
+            // The servers have rejected the newest data. Recreate the znode with the last accepted
+            // data, so that it does not stay missing.
             Some(accepted) if is_rejected && self.node.is_none() => accepted.clone(),
             _ => desired,
         };

@@ -10,7 +10,7 @@ use super::PersistentNode;
 use crate::cache::ChildrenCache;
 
 /// A group of live members. Each member has an ephemeral znode `<path>/<id>`, as in Curator's
-/// `GroupMember`.
+/// `GroupMember`. [The guide](crate::guide::groups) shows how to use a group.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -21,6 +21,14 @@ use crate::cache::ChildrenCache;
 /// assert_eq!(group.members().ready().await?.len(), 1);
 /// # Ok(()) });
 /// ```
+///
+/// # Guarantees
+/// Each member has [the guarantees of a `PersistentNode`](PersistentNode#guarantees), and the list
+/// of members has [those of a cache](crate::cache#guarantees).
+///
+/// # Compatibility
+/// kazoo's `ShallowParty` counts the members of a `Group` correctly, but it names the znodes of its
+/// own members differently.
 #[derive(Debug, Clone)]
 pub struct Group {
     zk: Handle,

@@ -28,7 +28,7 @@ options! {
 /// znode, and the other client's `PersistentNode` ends with [`Error::Replaced`]. So a restarted
 /// process does not need to wait until its earlier session has expired.
 ///
-/// The znode is compatible with Curator's `PersistentNode` in the mode `EPHEMERAL`.
+/// [The guide](crate::guide::groups) shows how to use it.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -39,6 +39,30 @@ options! {
 /// node.leave().await?;
 /// # Ok(()) });
 /// ```
+///
+/// # Guarantees
+/// The znode exists while this value exists, except between an expired session or a deletion and
+/// the next creation. Other clients do not see it during that time. The task creates it with the
+/// newest data. A lost connection changes nothing until the session expires. If you drop this
+/// value, the client deletes the znode in the background.
+///
+/// If another client overwrites the data, the owner writes its own data again. So the late write of
+/// a replaced process is visible only for a moment, even if that process has crashed since. Only a
+/// registered instance of a service accepts [changes from other clients](crate::Registry::update).
+///
+/// A persistent znode with data is never replaced. [`ready`](Self::ready) reports `NodeExists`
+/// instead.
+///
+/// # Failures
+/// If an ACL or a quota refuses a write, the task logs a warning and retries. Meanwhile
+/// [`ready`](Self::ready) and [`set`](Self::set) return the error of the last attempt.
+///
+/// The same happens if the data is so long that the servers close the connection. The task then
+/// retries once a minute, or when you set other data. If `set` fails with `RequestTooLong`, the
+/// earlier data stays, and the task does not retry.
+///
+/// # Compatibility
+/// The znode is that of Curator's `PersistentNode` in the mode `EPHEMERAL`.
 #[derive(Debug)]
 #[must_use = "the znode is deleted when this is dropped"]
 pub struct PersistentNode(pub(super) KeepAliveNode);
@@ -127,7 +151,8 @@ impl PersistentNode {
     }
 
     /// Waits until the task stops keeping the znode alive, and returns the reason: another owner
-    /// has replaced the znode, an argument is invalid, or the handle gets no further session.
+    /// has replaced the znode, an argument is invalid, or the client cannot get another session,
+    /// for example because it is closed.
     ///
     /// # Cancel safety
     /// Yes.

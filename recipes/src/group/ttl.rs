@@ -29,9 +29,10 @@ const KEEP_ALIVE_CHILD: &str = "touch";
 /// A znode that exists while this value exists, and for a limited time after that. It does not
 /// depend on a session, so it also survives outages that are longer than the session timeout.
 ///
-/// A task renews the znode twice within its time to live. The znodes are compatible with Curator's
-/// `PersistentTtlNode`. Apache's servers support them only with
-/// `zookeeper.extendedTypesEnabled=true`.
+/// The servers need the setting `extendedTypesEnabled=true`, which is the property
+/// `zookeeper.extendedTypesEnabled` for Apache's servers.
+/// [The guide](crate::guide::groups#keep-a-znode-through-a-long-outage) shows how to use such a
+/// znode.
 ///
 /// ```
 /// # use {std::time::Duration, zk_recipes::*};
@@ -45,6 +46,29 @@ const KEEP_ALIVE_CHILD: &str = "touch";
 /// drop(maintenance); // The servers delete it within a few minutes.
 /// # Ok(()) });
 /// ```
+///
+/// # Guarantees
+/// A task renews the znode twice within its time to live (TTL), and creates it again if it is
+/// missing. After you drop this value, the servers delete the znode some time after its last
+/// renewal. The znode has no owner, so the task does not undo the writes of other clients.
+///
+/// Use a path that nothing else uses. A client cannot see whether a znode has a TTL, so a
+/// persistent znode at that path gets the data, and is never deleted.
+///
+/// # Permissions
+/// The client needs CREATE on the parent, even if the znode exists.
+///
+/// # Znodes
+/// ```text
+/// <path>         has a TTL; the data
+/// <path>/touch   has a TTL; each renewal writes it
+/// ```
+///
+/// If a later version of your program uses another TTL, it replaces `touch`, provided that it has
+/// the permission DELETE. The znode itself keeps its first TTL.
+///
+/// # Compatibility
+/// The znodes are those of Curator's `PersistentTtlNode`.
 #[derive(Debug)]
 #[must_use = "the znode is no longer renewed when this is dropped"]
 pub struct TtlNode {
@@ -158,13 +182,15 @@ struct TtlRenewer {
 }
 
 impl TtlRenewer {
-    /// Publishes after each renewal until when the servers keep the znode.
+    /// Renews the znode in a loop. After each renewal, sends the time until which the servers keep
+    /// the znode to `valid_until`.
     async fn renew_periodically(mut self, valid_until: watch::Sender<Instant>) {
         let pause_max = (self.ttl / 20).clamp(PAUSE_MIN, PAUSE_MAX);
         let policy = RetryPolicy::until_answered()
             .backoff(PAUSE_MIN)
             .max_backoff(pause_max);
-        // A server has accepted the data before, so its length closes no connection.
+        // Retry after any number of lost connections. A server has accepted this data before, so
+        // its length cannot be their cause.
         self.zk = self.zk.with_retry(policy.max_connection_losses(u32::MAX));
         let mut backoff = TaskBackoff::new(&self.zk, &self.path);
         loop {
@@ -209,8 +235,9 @@ impl TtlRenewer {
     async fn write_node_and_child(&self) -> zk_client::Result<()> {
         self.create_or_set(&self.path, self.data.clone(), Parents::Container)
             .await?;
-        // A znode keeps its first TTL. The child of an earlier version could expire between two
-        // renewals of this one, so replace it if the ACL allows that.
+        // A znode keeps its first TTL. If an earlier version of the program created the child with
+        // a shorter TTL, the child could expire between two renewals. So replace it if the ACL
+        // allows that.
         let child = child_path(&self.path, KEEP_ALIVE_CHILD);
         let create = self.zk.create(&child, "").ttl(self.ttl);
         match self.zk.txn().delete(&child).op(create).await {
@@ -240,6 +267,6 @@ impl TtlRenewer {
     }
 }
 
-/// The limits of the pause after a failed renewal.
+/// The limits of the backoff after a failed renewal.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
