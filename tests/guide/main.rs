@@ -67,6 +67,8 @@ impl Effect {
             ("elections.md", "run_cleanup") => ("/elections/cleanup", ""),
             ("elections.md", "run_export") => ("/elections/export", ""),
             ("elections.md", "compact_in_turn") => ("/compaction", ""),
+            ("groups.md", "follow_members") => ("/workers/host-1", "serving"),
+            ("groups.md", "supervise") => ("/fleet/agents/host-1", "load"),
             ("handlers.md", "follow_feeds") => ("/articles/news", "newest"),
             ("handlers.md", "send_greetings") => ("/jobs/greetings/done", ""),
             ("handlers.md", "send_invitations") => ("/jobs/invitations/done", ""),
@@ -84,6 +86,9 @@ impl Effect {
             ("scheduled-jobs.md", "send_invoices") => ("/schedules/invoices", "next_time"),
             ("scheduled-jobs.md", "schedule_reports") => ("/schedules/report", "next_time"),
             ("tasks.md", "import") => ("/import/locks/orders", ""),
+            ("tasks.md", "import_in_batches") => ("/import/locks/orders", ""),
+            ("tasks.md", "poll_feeds") => ("/feeds/locks/news", ""),
+            ("tasks.md", "open_accounts") => ("/account-1", ""),
             ("tasks.md", "replicate") => ("/copy/progress/orders", "41"),
             _ => return None,
         };
