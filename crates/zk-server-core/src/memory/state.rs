@@ -24,7 +24,9 @@ use crate::{
 /// A member writes its whole backlog before it can vote, however much memory it has.
 const DISK_BACKLOG_BYTES_MAX: usize = 256 << 20;
 
-/// Up to this fraction of the memory, fragmentation does not lower the limit of the tree.
+/// If fragmentation exceeds the memory divided by this number, the server writes a snapshot when it
+/// shuts down. Otherwise the next start would replay the deletions that have caused the
+/// fragmentation.
 const HARMLESS_FRAGMENTATION_DIVISOR: usize = 16;
 
 #[derive(Debug)]
@@ -37,7 +39,8 @@ pub(crate) struct MemoryState {
     unflushed: UnflushedTxns,
     /// The limit for writes, which a follower can lower.
     tree_limit: TreeLimit,
-    /// The limit that fragmentation leaves, with the reserve that it must not take.
+    /// The limit of the tree after fragmentation has lowered it. Fragmentation stops lowering it
+    /// where the existing data fills all but the reserve, so that clients can still take locks.
     lowered_tree_bytes: u64,
 }
 

@@ -143,7 +143,8 @@ impl Leader {
                 own_line => own_line.as_ref(),
             }
         };
-        // Every machine can open a wildcard, so a start with one proves nothing.
+        // A running server has bound the addresses in its own line, so it works on those hosts. A
+        // wildcard such as 0.0.0.0 does not count, because binding it succeeds on any machine.
         let opened = own_line.into_iter().flat_map(peer_hosts);
         let mut for_peers: Vec<_> = opened.filter(|host| !host.is_wildcard()).collect();
         for_peers.extend(as_voter.into_iter().flat_map(peer_hosts));

@@ -276,7 +276,8 @@ impl SyncPhase {
             // The leader would take an answer for the acknowledgement of NEWLEADER. Apache's
             // learners do not answer pings before UPTODATE either.
             PacketOutcome::Unhandled(FromLeader::Ping { .. }) => {}
-            // This concerns a handshake, and the server accepts none yet.
+            // This is the leader's reply about a client that resumes its session. The server
+            // accepts no clients while it synchronizes, so no client waits for this reply.
             PacketOutcome::Unhandled(FromLeader::Revalidated { .. }) => {}
             PacketOutcome::Unhandled(_) => return Err(LeaveReason::UnexpectedPacket),
         }
