@@ -51,21 +51,21 @@ pub struct ClientConfig {
     /// session. Default: 15 s.
     #[serde(with = "humantime_serde")]
     pub connect_timeout: Duration,
-    /// The time limit for a request, including the wait for a connection. `None` means no limit. A
-    /// request can set its own limit. Default: `None`.
+    /// The timeout of a request, including the wait for a connection. A request can set its own
+    /// timeout. Default: `None`, which means that requests wait for as long as an outage lasts.
     #[serde(with = "humantime_serde")]
     pub request_timeout: Option<Duration>,
-    /// The first wait between two attempts to connect, after each server has failed once. The wait
-    /// doubles up to [`max_backoff`](Self::max_backoff) and has a random part. Default: 50 ms.
+    /// The first delay between two attempts to connect, after each server has failed once. The
+    /// delay doubles up to [`max_backoff`](Self::max_backoff), and has a jitter. Default: 50 ms.
     #[serde(with = "humantime_serde")]
     pub backoff: Duration,
-    /// The longest wait between two attempts to connect. While the session can still be resumed,
-    /// the wait is at most an eighth of the session timeout, or of the remaining validity of a
+    /// The longest delay between two attempts to connect. While the session can still be resumed,
+    /// the delay is at most an eighth of the session timeout, or of the remaining validity of a
     /// lease. Default: 5 s.
     #[serde(with = "humantime_serde")]
     pub max_backoff: Duration,
     /// The maximal number of requests without a reply. Further requests wait, or fail if they were
-    /// sent with `submit()`. A request whose time limit has passed still counts until its reply
+    /// sent with `submit()`. A request whose timeout has passed still counts until its reply
     /// arrives. Default: 4096.
     pub max_in_flight: usize,
     /// The maximal total length of requests without a reply, in bytes. A single longer request is
@@ -88,15 +88,15 @@ pub struct ClientConfig {
     /// `/zookeeper/config`, which lists them with their client ports. It lists no TLS ports, so a
     /// client with TLS uses the port that all its configured servers share. Default: `false`.
     pub follow_members: bool,
-    /// Whether the client uses the further requests of `zk-server` where a server has them. Turn it
-    /// off for ClickHouse Keeper, which refuses such a handshake. Default: `true`.
+    /// Whether the client uses the [extensions](crate#extensions) of `zk-server` where a server has
+    /// them. Turn it off for ClickHouse Keeper, which refuses such a handshake. Default: `true`.
     pub extensions: bool,
     /// Where the session keeps its markers: the ephemeral znodes with which it finds out the
     /// outcome of a write. The path is relative to the root of each handle. If the ACLs refuse this
     /// directory, the client looks for one above the znodes that it writes. Default:
     /// `/.zk-markers`.
     pub marker_directory: String,
-    /// Identities to prove on every connection. Default: none.
+    /// The credentials with which the client authenticates on every connection. Default: none.
     pub auth: Vec<Credentials>,
     /// TLS with PEM files; see [`ClientBuilder::tls`](crate::ClientBuilder::tls). Default: `None`.
     #[cfg(feature = "tls")]
@@ -141,8 +141,8 @@ impl Default for ClientConfig {
     }
 }
 
-/// An identity to prove. It consists of a scheme and a proof in the form of that scheme, such as
-/// `digest` and `user:password`. `Debug` hides the proof.
+/// Credentials with which a client authenticates. They consist of a scheme and a secret in the form
+/// of that scheme, such as `digest` and `user:password`. `Debug` hides the secret.
 ///
 /// ```
 /// # use zk_client::*;
@@ -157,12 +157,12 @@ impl Default for ClientConfig {
 pub struct Credentials {
     /// The scheme.
     pub scheme: String,
-    /// The proof.
+    /// The secret, such as `user:password`.
     pub auth: String,
 }
 
 impl Credentials {
-    /// Creates an identity from its scheme and its proof.
+    /// Creates credentials from their scheme and their secret.
     pub fn new(scheme: impl Into<String>, auth: impl Into<String>) -> Self {
         Self {
             scheme: scheme.into(),

@@ -15,9 +15,9 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 /// Whether the servers may have applied a failed request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// The servers have not applied it and never will. You can repeat it.
+    /// The servers have not applied it and never will. You can safely retry it.
     NotApplied,
-    /// The servers may have applied it, or may still do so. Check before you repeat it.
+    /// The servers may have applied it, or may still do so. Check before you retry it.
     Unknown,
 }
 
@@ -105,7 +105,7 @@ pub enum ErrorKind {
     /// No server opened a session in time. The text is the reason of the last attempt.
     #[error("no server reached: {0}")]
     Unreachable(String),
-    /// The time limit of the request has passed.
+    /// The request has had no reply within its timeout.
     #[error("timed out")]
     Timeout,
     /// The request belongs to a session that has ended.

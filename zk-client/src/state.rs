@@ -89,7 +89,7 @@ impl fmt::Display for SessionEnd {
 pub struct CloseReport {
     /// Whether a server confirmed the end of the session. If not, the session expires by itself.
     pub session_closed: bool,
-    /// Number of requests that had no reply at the end of the time limit. They failed with
+    /// Number of requests that had no reply when the time for draining was over. They failed with
     /// [`ErrorKind::Closed`](crate::ErrorKind::Closed).
     pub requests_failed: usize,
     /// Number of znodes that the client had not deleted yet, or had not put back into their queue.

@@ -165,7 +165,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Adds an identity that the client proves on every connection.
+    /// Adds credentials with which the client authenticates on every connection.
     pub fn auth(mut self, scheme: impl Into<String>, auth: impl IntoData) -> Self {
         self.auths
             .push((scheme.into(), RedactedBytes(auth.into_data())));
@@ -364,7 +364,7 @@ impl ClientBuilder {
 #[doc(hidden)]
 impl ClientBuilder {
     /// Creates the client's random numbers from a seed, so that a simulation or a test can repeat a
-    /// run. They determine the first server, the waits between attempts, and the unique part of
+    /// run. They determine the first server, the jitter between attempts, and the unique part of
     /// [protected](crate::ops::Create::protected) names. Two clients of one ensemble must not have
     /// the same seed, because they would choose the same names. By default, the system provides the
     /// seed.

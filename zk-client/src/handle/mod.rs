@@ -84,7 +84,7 @@ pub(crate) struct SharedClientState {
 /// zk.ensure("/jobs/1").await?;
 /// assert_eq!(job_count(&zk).await?, 1);
 /// job_count(&zk.session()).await?; // fails if this session has ended
-/// job_count(&zk.with_retry(RetryPolicy::default())).await?; // repeats the request
+/// job_count(&zk.with_retry(RetryPolicy::default())).await?; // retries the request
 /// # Ok(()) });
 /// ```
 #[derive(Clone)]
@@ -100,9 +100,9 @@ struct HandleInner {
     pinned_session: Option<Arc<SessionInfo>>,
     /// The ACL of znodes that are created without one.
     acl: Arc<[Acl]>,
-    /// The time limit of requests that do not set their own.
+    /// The timeout of requests that do not set their own.
     timeout: Option<Duration>,
-    /// How requests are repeated after temporary errors. `None` if they are not.
+    /// How requests are retried after temporary errors. `None` if they are not.
     retry_policy: Option<RetryPolicy>,
     recipe: RecipeSettings,
 }
@@ -145,7 +145,7 @@ impl Handle {
         &self.0.acl
     }
 
-    /// The time limit of a request. A limit in the retry policy replaces the limit of the handle.
+    /// The timeout of a request. A deadline in the retry policy replaces the timeout of the handle.
     pub(crate) fn timeout(&self) -> Option<Duration> {
         self.retry_policy().time_limit.unwrap_or(self.0.timeout)
     }
@@ -221,7 +221,7 @@ impl Handle {
         Ok(self.clone_with(|inner| inner.chroot = chroot))
     }
 
-    /// Returns a handle with another time limit for requests that do not set their own. It replaces
+    /// Returns a handle with another timeout for requests that do not set their own. It replaces
     /// [`ClientConfig::request_timeout`](crate::ClientConfig::request_timeout).
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
@@ -245,10 +245,10 @@ impl Handle {
     /// policy allows it. It also stops when the client is closed. The handle of a [`SessionRef`]
     /// stops when its session has ended.
     ///
-    /// It always repeats reads and rejected requests. If the outcome of a write is
-    /// [unknown](Outcome::Unknown), it repeats only `set`, `set_acl` and `delete` without a
+    /// It always retries reads and rejected requests. If the outcome of a write is
+    /// [unknown](Outcome::Unknown), it retries only `set`, `set_acl` and `delete` without a
     /// version. The servers can then apply them twice, so a change that another client has made in
-    /// between is lost. If a repeated `delete` finds no znode, it succeeds.
+    /// between is lost. If a retried `delete` finds no znode, it succeeds.
     ///
     /// If there are too many unanswered requests, `submit()` waits instead of failing.
     #[must_use]
@@ -256,7 +256,7 @@ impl Handle {
         self.clone_with(|inner| inner.set_retry_policy(policy))
     }
 
-    /// Returns a handle that does not repeat requests, for callers that do this themselves.
+    /// Returns a handle that does not retry requests, for callers that do this themselves.
     pub(crate) fn without_retry(&self) -> Self {
         self.clone_with(|inner| {
             inner.timeout = self.timeout();
@@ -472,7 +472,7 @@ impl Client {
         self.handle.chroot(path).map(|handle| Self { handle })
     }
 
-    /// Proves an identity, now and on every later connection.
+    /// Authenticates with these credentials, now and on every later connection.
     ///
     /// # Errors
     /// [`ErrorKind::AuthFailed`] if the server rejects the identity. The client then forgets it and
@@ -622,12 +622,11 @@ impl SessionRef {
 
     /// The servers do not expire the session before this time.
     ///
-    /// This is the session timeout after the client sent the last request of which the leader
-    /// certainly knows. Only writes, syncs and new connections extend it. Servers answer pings and
-    /// reads even if they have lost the leader. If there is a
-    /// [disconnect timeout](crate::ClientConfig::disconnect_timeout), the validity also ends that
-    /// long after the last answered request was sent. Hold a [`lease`](Self::lease) to extend it
-    /// regularly.
+    /// This is the session timeout after the client sent the last request that is known to have
+    /// reached the leader. Only writes, syncs and new connections extend it. Servers answer pings
+    /// and reads even if they have lost the leader. If there is a [disconnect
+    /// timeout](crate::ClientConfig::disconnect_timeout), the validity also ends that long after
+    /// the last answered request was sent. Hold a [`lease`](Self::lease) to extend it regularly.
     ///
     /// A paused process can miss this time, and the clock stands still while a virtual machine is
     /// suspended. If that matters, use [`czxid`](zk_proto::Stat::czxid) as a fencing token.

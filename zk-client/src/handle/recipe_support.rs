@@ -50,8 +50,8 @@ impl Handle {
     }
 
     /// Starts a task for which `close`, `detach` and the exit of the process wait, within their
-    /// time limits. The client accepts requests meanwhile. The task runs beside the session, where
-    /// no slow check of the application delays it.
+    /// timeouts. The client accepts requests meanwhile. The task runs beside the session, where no
+    /// slow check of the application delays it.
     pub fn spawn_final_task<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
@@ -151,8 +151,8 @@ impl Handle {
         derived_acl::with_derived_acl(self).await
     }
 
-    /// Waits for the earlier calls of this client that rewrite the znode, but at most for the time
-    /// limit of the handle.
+    /// Waits for the earlier calls of this client that rewrite the znode, but at most for the
+    /// timeout of the handle.
     pub async fn wait_for_write_turn(&self, path: &str) -> WriteTurn {
         write_turns::wait_for_write_turn(self, path).await
     }

@@ -20,7 +20,7 @@ use crate::net::resolve::Resolve;
 use crate::net::transport::{Connect, PolledTransport, ServerStream};
 use crate::random::RandomSource;
 
-/// The time limit for a lookup. glibc waits 5 s for each of up to three name servers, twice.
+/// The timeout for a lookup. glibc waits 5 s for each of up to three name servers, twice.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How to find and reach the servers.

@@ -30,7 +30,7 @@ enum ProbeResult {
 /// Returns another server as soon as that one is writable and `suspect` is not. A client with a
 /// read-only connection has no suspect, because it needs no further evidence.
 ///
-/// `step` is the time between two probes. The pause between two rounds doubles, so that the probes
+/// `step` is the time between two probes. The delay between two rounds doubles, so that the probes
 /// add little to an overload. A healthy suspect answers a probe within `answer_timeout`.
 pub(crate) async fn find_replacement(
     suspect: Option<ServerAddress>,
@@ -156,7 +156,7 @@ const NOT_SERVING_TEXT: &str = "This ZooKeeper instance is not currently serving
 /// The start of the second line (`StatCommand`, 3.9.5).
 const READ_ONLY_TEXT: &str = "READ-ONLY mode";
 
-/// The longest pause between two rounds (`ClientCnxn.pingRwServer`, 3.9.5).
+/// The longest delay between two rounds (`ClientCnxn.pingRwServer`, 3.9.5).
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBES_MAX: usize = 16;

@@ -32,7 +32,7 @@ use crate::session::CleanupTarget;
 
 impl Txn {
     /// Applies the transaction exactly once, and returns the results of its operations. The client
-    /// repeats the transaction after temporary errors, with the handle's [`RetryPolicy`] or the
+    /// retries the transaction after temporary errors, with the handle's [`RetryPolicy`] or the
     /// default one.
     ///
     /// After a lost reply, the client reads the results from the tree, including the names of
@@ -56,12 +56,12 @@ impl Txn {
     /// ```
     ///
     /// # Errors
-    /// As for any transaction. If the time limit passes after the transaction was sent, the client
+    /// As for any transaction. If the timeout passes after the transaction was sent, the client
     /// still waits for the outcome. The outcome is [`Outcome::Unknown`] only if the reply is lost
     /// and there is no key:
     ///
     /// - The session has ended, or another client has deleted the key.
-    /// - The ACLs allow no key. The client then warns once, and never repeats a transaction that
+    /// - The ACLs allow no key. The client then warns once, and never retries a transaction that
     ///   the servers may have applied.
     /// - A full quota has refused the key. A transaction that deletes znodes and creates none then
     ///   runs without a key, so that a client can always free space.
@@ -88,7 +88,7 @@ impl Txn {
             return Ok(applied);
         }
 
-        // This handle repeats a transaction only if the servers have not applied it.
+        // This handle retries a transaction only if the servers have not applied it.
         let zk = retry.retrying_handle().with_recovery(false);
         let written = self.clone().with_handle(zk.clone()).await;
         match &written {
@@ -354,7 +354,7 @@ impl IdempotencyKey {
         key.map_err(|error| self.unknown_outcome_error(&error))
     }
 
-    /// A handle for absolute paths that repeats requests for as long as the session lives.
+    /// A handle for absolute paths that retries requests for as long as the session lives.
     fn handle_without_limits(&self) -> Handle {
         let policy = RetryPolicy::until_answered().max_connection_losses(u32::MAX);
         self.session

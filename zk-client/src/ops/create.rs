@@ -15,7 +15,8 @@ use crate::handle::Handle;
 use crate::ops::owned::OwnedNode;
 use crate::ops::pending::{OutgoingRequest, OverloadPolicy, Pending};
 
-/// The room for a protection and a digit.
+/// The bytes that a create can add to its path: 40 for the prefix of a protected name (`_c_`, a
+/// UUID and `-`), and one for the digit with which the client validates a sequential path.
 const PATH_ADDITIONS_BYTES: usize = 41;
 
 /// The behavior of a create if parents of the znode are missing.
@@ -288,7 +289,7 @@ impl Create {
         }
     }
 
-    /// The path with the protection before its last part.
+    /// Validates the path and returns it. The name of a protected znode gets its prefix.
     fn checked_path(&self, uuid: Option<&Uuid>) -> Result<String> {
         let name_start = self.path.rfind('/').map_or(0, |slash| slash + 1);
         let (directory, name) = self.path.split_at(name_start);

@@ -108,7 +108,7 @@ async fn create_without_key(
     retry: &mut Retry,
 ) -> Result<Stat> {
     let zk = session.without_retry().with_recovery(true);
-    // No time limit may end the search, or the znode could stay without an owner.
+    // No timeout may end the search, or the znode could stay without an owner.
     let reader = zk.with_retry(RetryPolicy::until_answered());
     let old_czxid = match reader.exists(&create.path).await {
         Err(error) if error.kind() == ErrorKind::NoAuth => {

@@ -139,7 +139,7 @@ fn log_failed_read<T>(read: Result<Option<T>>) -> Option<T> {
 }
 
 const CONNECTION_LOSSES_MAX: u32 = 4;
-/// The search ends after this many older siblings. One is no proof, because a client can also
-/// create a name with a high number itself.
+/// The search ends after this many older siblings. A single older sibling is not enough, because a
+/// client may have chosen a name with a high number for it.
 const OLDER_SIBLINGS_MAX: u32 = 32;
 const READS_IN_FLIGHT_MAX: usize = 32;

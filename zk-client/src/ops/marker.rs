@@ -119,8 +119,9 @@ impl Handle {
         acl
     }
 
-    /// Each known identity that could have created the directory may create and delete in it. The
-    /// other permissions are those of the handle's ACL, or of the parent's if the handle is open.
+    /// Each known identity that may create children in the parent may also create and delete
+    /// markers in this directory. The other permissions are those of the handle's ACL, or of the
+    /// parent's if the handle is open.
     pub(super) async fn marker_directory_acl(&self, directory: &str) -> Result<Vec<Acl>> {
         let parent = match self.get_acl(parent_of(directory)).await {
             Ok((acl, _)) => self.copy_acl(&acl).await?.into_private_acl(),

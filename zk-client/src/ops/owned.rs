@@ -72,7 +72,7 @@ impl Drop for DeleteOnDrop {
 }
 
 /// A znode that the client deletes when this value is dropped. It does so in the background, and
-/// repeats the deletion after lost connections. This type is not `Clone`, but you can share it in
+/// retries the deletion after lost connections. This type is not `Clone`, but you can share it in
 /// an `Arc`. [`Create::owned`](crate::ops::Create::owned) creates it.
 ///
 /// ```

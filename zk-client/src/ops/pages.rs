@@ -11,7 +11,8 @@ use crate::error::{ErrorKind, Result};
 use crate::handle::Handle;
 
 const PAGE_BYTES_MAX: usize = 1 << 20;
-/// The children in a page of a server without pages. The client reads them at the same time.
+/// The size of a page if the server lacks the extension. The client reads the children of one page
+/// concurrently.
 const READS_PER_PAGE: usize = 256;
 
 /// Lists the children of a znode in pages.
@@ -99,7 +100,7 @@ impl ChildPages {
         self
     }
 
-    /// Sets the most children in a page. By default, a page is limited to 1 MiB.
+    /// Sets the maximum number of children in a page. By default, a page is limited to 1 MiB.
     pub fn max_count(mut self, count: u32) -> Self {
         self.request.count_max = count.max(1);
         self

@@ -194,7 +194,8 @@ impl OutgoingRequest {
         }
     }
 
-    /// Gives the request its position in the order of the session. A retrying handle repeats it.
+    /// Gives the request its position in the order of the session. A handle with a retry policy
+    /// sends it again after a temporary error.
     pub(crate) fn send<T: Send + 'static>(
         self,
         handle: Handle,

@@ -1,4 +1,4 @@
-//! Repeats requests after temporary errors. See [`Handle::with_retry`].
+//! Retries requests after temporary errors. See [`Handle::with_retry`].
 #![expect(clippy::disallowed_methods, reason = "repetitions have a deadline")]
 
 use std::time::Duration;
@@ -12,11 +12,11 @@ use crate::handle::Handle;
 use crate::ops::pending::{ConvertResponseFn, OutgoingRequest, OverloadPolicy, Pending};
 use crate::session::is_idempotent;
 
-/// How a handle repeats requests after temporary errors. See [`Handle::with_retry`].
+/// How a handle retries requests after temporary errors. See [`Handle::with_retry`].
 ///
-/// By default, the backoff grows from [`backoff`](crate::ClientConfig::backoff) to
-/// [`max_backoff`](crate::ClientConfig::max_backoff). The handle gives up a request when its time
-/// limit has passed, or after eight lost connections.
+/// By default, the delay grows exponentially, with a jitter, from
+/// [`backoff`](crate::ClientConfig::backoff) to [`max_backoff`](crate::ClientConfig::max_backoff).
+/// The handle gives up a request when its timeout has passed, or after eight lost connections.
 ///
 /// ```
 /// # use {std::time::Duration, zk_client::*};
@@ -31,7 +31,7 @@ pub struct RetryPolicy {
     backoff: Option<Duration>,
     max_backoff: Option<Duration>,
     max_connection_losses: Option<u32>,
-    /// Replaces the optional time limit of the handle.
+    /// Replaces the optional timeout of the handle.
     pub(crate) time_limit: Option<Option<Duration>>,
 }
 
@@ -47,9 +47,9 @@ impl Default for RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// Repeats a request until a server answers, and ignores the time limit of the handle. Only a
-    /// request above 4 KiB is given up, after eight lost connections. It may be their cause:
-    /// servers close the connection if a request is too long.
+    /// Retries a request until a server answers, and ignores the timeout of the handle. There is
+    /// one exception: a request above 4 KiB fails after eight lost connections. Servers close the
+    /// connection if a request is too long, so the request itself may be the cause.
     pub const fn until_answered() -> Self {
         Self {
             backoff: None,
@@ -77,7 +77,7 @@ impl RetryPolicy {
         self
     }
 
-    /// Limits the time for all attempts of a request. It replaces the time limit of the handle.
+    /// Limits the time for all attempts of a request. It replaces the timeout of the handle.
     pub const fn deadline(mut self, time_limit: Duration) -> Self {
         self.time_limit = Some(Some(time_limit));
         self
@@ -92,12 +92,12 @@ impl RetryPolicy {
     }
 }
 
-/// Prevents a busy loop, and lets a first pause of zero grow.
+/// Prevents a busy loop, and lets a first delay of zero grow.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const CONNECTION_LOSSES_MAX: u32 = 8;
 const SHORT_REQUEST_BYTES_MAX: usize = 4096;
 
-/// A time limit. `None` means that there is no limit.
+/// A timeout. `None` means that there is no limit.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Deadline(Option<Instant>);
 
@@ -111,7 +111,7 @@ impl Deadline {
         Some(self.0?.saturating_duration_since(Instant::now()))
     }
 
-    /// Waits for `future`. Returns `None` if the time limit passes first.
+    /// Waits for `future`. Returns `None` if the timeout passes first.
     pub(crate) async fn run_with_timeout<T>(self, future: impl Future<Output = T>) -> Option<T> {
         match self.0 {
             None => Some(future.await),
@@ -121,7 +121,7 @@ impl Deadline {
 }
 
 /// Applies the [`RetryPolicy`] of a handle to a loop of the caller. Only the caller knows whether a
-/// write with an unknown outcome is safe to repeat.
+/// write with an unknown outcome is safe to retry.
 ///
 /// ```
 /// # use zk_client::*;
@@ -154,7 +154,7 @@ impl Retry {
         }
     }
 
-    /// Returns a handle that repeats its requests within the remaining time.
+    /// Returns a handle that retries its requests within the remaining time.
     pub(crate) fn retrying_handle(&self) -> Handle {
         let handle = self.handle.with_retry(self.handle.retry_policy());
         match self.deadline.remaining() {
@@ -166,8 +166,9 @@ impl Retry {
     /// Waits before the next attempt.
     ///
     /// # Errors
-    /// Returns `error` if it is not [temporary](Error::is_transient), or if the policy allows no
-    /// further attempt.
+    /// Returns `error` if the policy allows no further attempt, or if a retry cannot help. A retry
+    /// can help after a lost connection, a timeout, or the refusal of a server that is overloaded
+    /// or has no quorum.
     pub async fn pause(&mut self, error: Error) -> Result<()> {
         if error.kind() == ErrorKind::ConnectionLoss {
             self.connection_losses += 1;
@@ -184,8 +185,8 @@ impl Retry {
         Ok(())
     }
 
-    /// Waits for the next pause, whatever the limits of the policy are. The handle of a
-    /// [`SessionRef`](crate::SessionRef) waits only until its session has ended.
+    /// Sleeps for the next delay of the backoff, even if the policy allows no further attempt. The
+    /// handle of a [`SessionRef`](crate::SessionRef) waits only until its session has ended.
     pub async fn back_off(&mut self) {
         let pause = self.next_pause();
         self.sleep(pause).await;
@@ -221,7 +222,7 @@ impl Retry {
     }
 }
 
-/// Sends a request, and repeats it after each temporary error.
+/// Sends a request, and retries it after each temporary error.
 pub(crate) fn send_with_retry<T: Send + 'static>(
     outgoing: OutgoingRequest,
     handle: Handle,

@@ -47,7 +47,8 @@ pub struct Take {
 type TakenChildren = Vec<(String, Node)>;
 
 impl Take {
-    /// Sets the most children to take. The server takes fewer if they are long. Default: 1.
+    /// Sets the maximum number of children to take. The server takes fewer if their data is large.
+    /// Default: 1.
     pub fn max_count(mut self, count: u32) -> Self {
         self.take.count_max = count;
         self

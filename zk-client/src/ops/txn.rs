@@ -96,8 +96,8 @@ pub enum TxnResult {
     /// A set or a sequential create was applied, but [`Txn::commit_once`] has lost the reply and
     /// cannot read the result from the tree. That has one of these reasons:
     ///
-    /// - A later write has set the znode again, or has deleted it. Sequential znodes with the same
-    ///   prefix are found only together.
+    /// - A later write has set the znode again, or has deleted it. If the transaction has created
+    ///   several sequential znodes with one prefix, one missing znode affects all their results.
     /// - The client may not read the znode or its parent, or its session has ended.
     Unavailable,
     /// The reply to an extended operation, if it has one. Only this crate sends them.

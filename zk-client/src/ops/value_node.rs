@@ -1,8 +1,9 @@
 //! A znode that holds one value. The first write creates it.
 //!
 //! If several clients write the same version, one succeeds. The servers still log the rejected
-//! writes, which delays the successful ones. So a client pauses after a rejected write. The pause
-//! grows with each conflict, and shrinks with each success. The tasks of one client take turns.
+//! writes, which delays the successful ones. So a client backs off after a rejected write. The
+//! backoff grows with each conflict, and shrinks with each success. The tasks of one client take
+//! turns.
 #![expect(
     clippy::disallowed_methods,
     reason = "a pause depends on the time of a write"
@@ -29,10 +30,10 @@ use crate::{Error, ErrorKind, Handle, IntoData, Result, RetryPolicy};
 /// The child that keeps the servers from deleting a container with a value.
 pub const KEEP_NODE: &str = ".zk-keep";
 
-/// The longest pause after a conflict, as a multiple of the time that the rejected write took.
+/// The longest backoff after a conflict, as a multiple of the time that the rejected write took.
 const BACKOFF_FACTOR_MAX: u32 = 64;
 
-/// Limits the pause after a write that was slow, for example because the client reconnected. With
+/// Limits the backoff after a write that was slow, for example because the client reconnected. With
 /// a much lower limit, clients of a slow ensemble would conflict all the time.
 const CONFLICT_PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -44,7 +45,7 @@ const CONTAINER_WARNING: &str = "if this znode is a container, the servers can d
 pub struct ValueNode {
     zk: Handle,
     path: String,
-    /// The upper limit of the next pause, as a multiple of the time that the rejected write took.
+    /// The upper limit of the next backoff, as a multiple of the time that the rejected write took.
     backoff_factor: Arc<AtomicU32>,
 }
 
@@ -192,7 +193,7 @@ impl ValueNode {
                 return Ok(result);
             }
             node = next.await?;
-            // The first write after a pause usually loses against a client that writes all the
+            // The first write after a backoff usually loses against a client that writes all the
             // time. The second one follows at once, so that no client waits forever.
             if has_paused {
                 has_paused = false;
@@ -247,7 +248,7 @@ impl ValueNode {
         Ok(false)
     }
 
-    /// Pauses after a conflict with the write of `winner`. Returns `false` if it has not paused.
+    /// Backs off after a conflict with the write of `winner`. Returns `false` if it has not waited.
     async fn pause_after_conflict(&self, write: Duration, winner: Option<&Node>) -> bool {
         let backoff_factor = self.update_backoff_factor(|backoff_factor| backoff_factor * 2);
         // A hash replaces a random number, so that a simulation with the same seed repeats exactly.
@@ -260,7 +261,7 @@ impl ValueNode {
         writes > 0
     }
 
-    /// Returns the factor before the change. Concurrent changes may overwrite each other.
+    /// Returns the backoff factor before the change. Concurrent changes may overwrite each other.
     fn update_backoff_factor(&self, change: fn(u32) -> u32) -> u32 {
         let backoff_factor = self.backoff_factor.load(Ordering::Relaxed);
         let changed = change(backoff_factor).clamp(1, BACKOFF_FACTOR_MAX);

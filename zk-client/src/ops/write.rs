@@ -158,7 +158,7 @@ impl Handle {
         }
     }
 
-    /// Deletes a znode in the background, with any version. The client repeats the deletion after
+    /// Deletes a znode in the background, with any version. The client retries the deletion after
     /// lost connections. Unless this is a [`SessionRef`](crate::SessionRef), it also continues in
     /// later sessions. It stops when the znode is gone, a server rejects the deletion, or the
     /// client is closed. Use this only for unique names, because it also deletes a znode that

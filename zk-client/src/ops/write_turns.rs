@@ -77,7 +77,8 @@ pub(crate) async fn wait_for_write_turn(zk: &Handle, path: &str) -> WriteTurn {
 }
 
 impl Handle {
-    /// Delays a write that cannot conflict, against which the calls with turns would always lose.
+    /// Delays a write without a version. Such a write always succeeds, so a stream of them would
+    /// make the version checks of the waiting calls fail forever.
     pub(super) async fn yield_to_write_turns(&self, path: &str) {
         let absolute_path = self.prepend_chroot_unchecked(path.to_owned());
         if self.turn_queues().by_path.contains_key(&absolute_path) {

@@ -45,8 +45,8 @@ impl ReconnectBackoff {
                     .checked_shl(rounds - 1)
                     .and_then(|factor| min.checked_mul(factor))
                     .map_or(max, |wait| wait.min(max));
-                // The random part, up to one half, prevents many clients from reconnecting at the
-                // same time.
+                // The jitter, up to one half, prevents many clients from reconnecting at the same
+                // time.
                 (longest / 2).saturating_add(longest.mul_f64(self.random_fraction() / 2.0))
             }
         };

@@ -35,7 +35,7 @@ impl<T> Session<T> {
         self.begin_closing(now, drain, false);
     }
 
-    /// Stops the client but keeps the session open. The same time limit applies.
+    /// Stops the client but keeps the session open. The same timeout applies.
     pub(crate) fn detach(&mut self, now: Duration, drain: Duration) {
         self.begin_closing(now, drain, true);
     }

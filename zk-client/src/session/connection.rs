@@ -43,7 +43,7 @@ pub(super) struct EstablishedConnection<T> {
     set_watches_in_flight: usize,
     /// When the server confirmed the last resent watches.
     watches_resent_at: Duration,
-    /// The total cost of requests whose time limit has passed but which have no reply yet.
+    /// The total cost of requests whose timeout has passed but which have no reply yet.
     pub(super) timed_out_cost: usize,
     pub(super) last_sent: Duration,
     /// When the client sent the newest request that can extend the validity of the session.
@@ -84,7 +84,7 @@ pub(super) struct PendingRequest<T> {
 /// The receiver of the reply to a request.
 #[derive(Debug)]
 pub(super) enum RequestOrigin<T> {
-    /// A caller. `None` after its time limit has passed.
+    /// A caller. `None` after its timeout has passed.
     User(Option<T>),
     /// A deletion in the background.
     Cleanup(CleanupRequestId),
@@ -99,7 +99,7 @@ pub(super) enum RequestOrigin<T> {
 }
 
 impl<T> PendingRequest<T> {
-    /// A request of the session itself, without a caller or a time limit.
+    /// A request of the session itself, without a caller or a timeout.
     pub(super) fn internal(origin: RequestOrigin<T>, request: Request) -> Self {
         Self {
             origin,

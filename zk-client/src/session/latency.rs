@@ -1,4 +1,4 @@
-//! The time limits that follow what the client measures.
+//! Timeouts that adapt to the latencies that the client measures.
 //!
 //! Distant servers and slow disks need more time than constants and small fractions of the session
 //! timeout allow. The limits here only lengthen those waits. On a fast ensemble they are a few

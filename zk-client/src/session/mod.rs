@@ -104,7 +104,7 @@ pub(crate) struct SessionConfig {
     pub(crate) backoff: Duration,
     /// The longest wait between two attempts to connect.
     pub(crate) max_backoff: Duration,
-    /// The seed of the random part of each wait.
+    /// The seed of the jitter of each backoff.
     pub(crate) seed: u64,
     /// The identities to prove on every connection.
     pub(crate) auths: Vec<(String, Bytes)>,
@@ -123,7 +123,7 @@ pub(crate) struct SubmittedRequest<T> {
     pub(crate) request: Request,
     /// If set, the client sends the request only in the session with this generation.
     pub(crate) pinned_generation: Option<u64>,
-    /// The time limit for the reply. A duration that exceeds the range of the clock means no limit.
+    /// The timeout for the reply. A duration that exceeds the range of the clock means no limit.
     pub(crate) timeout: Option<Duration>,
     /// The watcher that receives the events, if this request sets a watch.
     pub(crate) watcher: Option<WatcherId>,
@@ -151,7 +151,7 @@ pub(crate) struct Reply {
 pub(crate) enum SessionAction<T> {
     /// Connect to a server, then call [`Session::on_connected`] or [`Session::on_connection_lost`].
     Connect {
-        /// The time limit for the attempt.
+        /// The timeout for the attempt.
         time_limit: Duration,
         /// Whether to connect to the same server as last time. Otherwise, connect to the next one.
         same_server: bool,
@@ -247,7 +247,7 @@ pub(crate) struct Session<T> {
     earliest_request_deadline: Option<Duration>,
     /// When the last attempt to connect began.
     attempt_began_at: Duration,
-    /// How many attempts to connect have reached their time limit since the last connection began.
+    /// How many attempts to connect have reached their timeout since the last connection began.
     timed_out_attempts: u32,
     latencies: MeasuredLatencies,
     /// Set when the caller has closed or detached the client.
@@ -396,7 +396,7 @@ impl<T> Session<T> {
     }
 
     /// Sets the number of servers when their names are resolved. If an attempt to connect is in
-    /// progress, its time starts now. Returns the time limit for an attempt.
+    /// progress, its time starts now. Returns the timeout for an attempt.
     pub(crate) fn set_server_count(&mut self, now: Duration, servers: usize) -> Duration {
         self.config.server_count = servers;
         let time_limit = self.connect_timeout(now);
@@ -415,8 +415,8 @@ impl<T> Session<T> {
         }
     }
 
-    /// The total cost of requests whose time limit has passed but which have no reply yet. They
-    /// occupy the connection until the server replies or the connection is lost.
+    /// The total cost of requests whose timeout has passed but which have no reply yet. They occupy
+    /// the connection until the server replies or the connection is lost.
     pub(crate) fn timed_out_request_cost(&self) -> usize {
         match &self.phase {
             ConnectionPhase::Established(connection) => connection.timed_out_cost,
@@ -589,7 +589,7 @@ impl<T> Session<T> {
     }
 
     /// Reports that the server sent invalid data, such as a frame with an invalid length. The
-    /// client drops the connection. It does not repeat the unanswered requests, because one of them
+    /// client drops the connection. It does not resend the unanswered requests, because one of them
     /// may be the cause.
     pub(crate) fn on_protocol_violation(&mut self, now: Duration) {
         if !matches!(
@@ -739,7 +739,7 @@ fn to_protocol_ms(time: Duration) -> i32 {
     i32::try_from(time.as_millis()).unwrap_or(i32::MAX)
 }
 
-/// Whether the client may repeat unanswered requests on the next connection.
+/// Whether the client may resend unanswered requests on the next connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ResendPolicy {
     Allowed,

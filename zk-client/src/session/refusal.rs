@@ -1,8 +1,8 @@
 //! The behaviour of the client when a server refuses its credentials.
 //!
 //! One server can have a wrong password file, and passwords change while clients run. So a refusal
-//! only ends the connection. The client tries the other servers with growing waits, until one
-//! accepts it. Only `connect` gives up, so that its caller gets an error for a wrong password.
+//! only ends the connection. The client tries the other servers with an exponential backoff, until
+//! one accepts it. Only `connect` gives up, so that its caller gets an error for a wrong password.
 
 use std::time::Duration;
 

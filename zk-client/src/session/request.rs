@@ -1,5 +1,5 @@
 //! Properties of requests that the session needs: the encoding, the size, and whether a request can
-//! be repeated.
+//! be retried.
 
 use bytes::BytesMut;
 use zk_proto::{ExtendedOp, MultiOp, Record, Request, RequestHeader, Xid, write_frame};
@@ -16,7 +16,7 @@ pub(crate) fn write_request(out: &mut BytesMut, xid: Xid, request: &Request) {
     });
 }
 
-/// Whether the request can be repeated without any effect on the tree.
+/// Whether the request can be retried without any effect on the tree.
 pub(crate) fn is_repeatable(request: &Request) -> bool {
     match request {
         Request::Exists { .. }

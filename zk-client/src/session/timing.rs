@@ -23,7 +23,7 @@
 //! | 1/40 | client | The step between two probes, at most 250 ms (`silence.rs`) |
 //! | 1/24 | client | The shortest attempt to connect with a lease |
 //! | 1/12 | client | Round trips within this time count as one (`validity.rs`) |
-//! | 1/8 | client | The longest pause between attempts; a lease's shortest wait for a reply |
+//! | 1/8 | client | The longest delay between attempts; a lease's shortest wait for a reply |
 //! | 1/6 | client | The time between renewals; the first limit of an attempt to resume |
 //! | 2/9 | client | The first limit of an attempt to open a session |
 //! | 1/4 | client | A lease leaves a silent server when this much validity is left |
@@ -46,13 +46,13 @@ use super::{ConnectionPhase, ResendPolicy, Session, SessionAction};
 use crate::error::{ErrorKind, Outcome};
 use crate::state::State;
 
-/// The shortest time limit for an attempt to connect.
+/// The shortest timeout for an attempt to connect.
 const CONNECT_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 
 /// The client assumes at least this many servers behind its addresses.
 const ASSUMED_SERVERS_MIN: u32 = 3;
 
-/// This many attempts to connect have the first time limit. Then the limit doubles with each one.
+/// This many attempts to connect have the first timeout. Then the limit doubles with each one.
 const SHORT_ATTEMPTS: u32 = 3;
 
 /// A dial, a handshake through a follower and a login take at most as long as this many dials,
@@ -261,14 +261,14 @@ impl<T> Session<T> {
         self.address_count().max(ASSUMED_SERVERS_MIN)
     }
 
-    /// Reports that a part of an attempt to connect has reached its time limit.
+    /// Reports that a part of an attempt to connect has reached its timeout.
     pub(crate) fn count_timed_out_attempt(&mut self) {
         if !matches!(self.phase, ConnectionPhase::Established(_)) {
             self.timed_out_attempts = self.timed_out_attempts.saturating_add(1);
         }
     }
 
-    /// The time limit for one attempt to connect.
+    /// The timeout for one attempt to connect.
     ///
     /// The first limit is short enough to try every server before the session would expire. But a
     /// server may wait for a commit before it answers the handshake. So the limit grows up to the
@@ -338,7 +338,7 @@ impl<T> Session<T> {
         self.backoff.count_failure(self.address_count(), min, max)
     }
 
-    /// Fails all requests whose time limit has passed. It searches all requests only if one may be
+    /// Fails all requests whose timeout has passed. It searches all requests only if one may be
     /// due: `earliest_request_deadline` is never later than the first deadline, and each search
     /// makes it exact.
     fn expire_requests(&mut self, now: Duration) {
