@@ -51,16 +51,20 @@
 //!            └─► future dropped: no znode is left behind
 //! ```
 //!
-//! If an argument of a constructor is invalid, the first operation returns an error.
+//! The rest of this page is the reference for rules that hold for all recipes.
+//!
+//! # Features
 //!
 //! With the feature `cron`, a [`Schedule`] can be a cron expression in a time zone.
 //!
 //! With the feature `tower`, the load balancers of `tower` can use the instances of a service. See
 //! `Provider::discover`.
 //!
-//! With the feature `metrics`, this crate reports the metrics below through the crate `metrics`.
-//! `zk_client` reports the metrics of the requests. The label `recipe` is `mutex`, `read`, `write`,
-//! `semaphore`, `multi` or `leader`.
+//! # Metrics
+//!
+//! With the feature `metrics`, this crate reports the metrics below through the crate `metrics`,
+//! and [the client reports its own](zk_client#metrics). The label `recipe` is `mutex`, `read`,
+//! `write`, `semaphore`, `multi` or `leader`. [The guide](guide::monitoring) has rules for alerts.
 //!
 //! | Metric | Type | Meaning |
 //! |---|---|---|
@@ -76,9 +80,224 @@
 //! | `zk_recipes_job_seconds` | histogram | time for which a handler ran |
 //! | `zk_recipes_cron_last_success_seconds` | gauge | Unix time of the last successful run |
 //!
-//! The client handles sessions, lost replies and
-//! deletions. The recipes poll only for changes of ACLs, which fire no watch. Every wait ends when
-//! the client or its session ends.
+//! The `result` of an attempt is `done`, `failed`, `dead`, `snoozed`, `interrupted` or `lost`. The
+//! `state` of a job is `ready`, `running`, `delayed` or `dead`. The counter of losses also counts
+//! the expected ones, such as the guards that end when you close the client.
+//!
+//! # Outages
+//!
+//! The client reconnects, opens a new session after an expired one, and finishes deletions in the
+//! background. A recipe that you create with `zk` continues in the next session. One that you
+//! create with `zk.session()` ends with that session. Every wait ends when the client is closed.
+//! [The guide](guide::what_happens_when) explains how to handle outages.
+//!
+//! | | Without a connection | After the session has expired |
+//! |---|---|---|
+//! | a guard | is held until `valid_until()`, then lost | is lost, except for a [`TimeLease`] |
+//! | `lock()`, `campaign()`, `acquire()` | wait, and keep their position | queue again |
+//! | `try_lock()`, `try_acquire()` | return [`Error::NotConnected`] | use the next session |
+//! | `put()`, `add()`, `publish()` | wait | can have an unknown outcome if they were under way |
+//! | `release()`, `leave()` | wait | return |
+//! | a cache, [`Config`], [`Provider`] | keeps its data, and is stale | reads everything again |
+//! | a member, a registration | stays | is missing until the next session creates it again |
+//!
+//! The `ready()` of a stale cache can wait for the next connection, so call it only at the start.
+//! Before the first session of a client that connects in the background, the recipes behave as
+//! without a connection. Caches are then empty and stale, and members and registrations appear when
+//! a server answers. A `Config` can [start from a file](guide::configuration).
+//!
+//! A recipe finds out whether the servers have applied a write whose reply was lost, so it applies
+//! each write exactly once. If the session ends first, or if the ACLs allow no [marker](#markers),
+//! the [`outcome`](Error::outcome) of the error is unknown.
+//!
+//! ## Read-only servers
+//!
+//! While the ensemble has no quorum, the client has no connection. The exception is a client with
+//! [`read_only`](zk_client::ClientConfig::read_only) whose servers have the read-only mode. Its
+//! state is then `ConnectedReadOnly`, and the recipes behave like this:
+//!
+//! - Calls that only read, such as `get()`, `history()`, `instances()`, `len()` and
+//!   `participants()`, return the last state of the server.
+//! - A cache, a `Config` or a `Provider` becomes ready with that state, and is stale.
+//! - Writes, locks and [`Barrier::wait`] wait for a quorum. The `try_*` methods return
+//!   [`Error::NotConnected`].
+//! - A guard is lost at its `valid_until()`.
+//!
+//! ## Timeouts
+//!
+//! The client's [`request_timeout`](zk_client::ClientConfig::request_timeout) ends plain calls such
+//! as `get()` or `put()`. A write that was already sent still waits for its outcome. Waits for
+//! other clients, streams and background tasks ignore this timeout.
+//!
+//! To limit such a wait, use `lock_timeout` and the other `*_timeout` methods, where
+//! `Duration::MAX` means no limit. Their time includes the round trips, so use `try_lock` instead
+//! of a timeout of zero.
+//!
+//! # Refused requests
+//!
+//! If a server refuses a request, the call returns the error, and [`Error::kind`] has the reason. A
+//! background task logs a warning with the path instead, and retries with an exponential backoff. A
+//! release that was refused also continues in the background.
+//!
+//! The streams of elections and queues return the error, back off, and continue. So log the error
+//! and call `next()` again. A stream returns `None` if it cannot continue.
+//!
+//! Servers send no events for a znode that the client may not read, and a change of an ACL fires no
+//! watch. This is the only reason for which the recipes poll. Every 30 s, holders, waiters, members
+//! and watching consumers read their znodes again, and a cache checks its root and the number of
+//! the root's children. If any other znode of a cache becomes unreadable, the cache misses its
+//! changes until the next connection.
+//!
+//! A server closes the connection if a request exceeds its `jute.maxbuffer`, which is 1 MiB by
+//! default. So the client refuses requests above its own
+//! [`max_request_bytes`](zk_client::ClientConfig::max_request_bytes). If the server's limit is
+//! lower than that, a recipe gives up after several lost connections.
+//!
+//! # Paths and names
+//!
+//! If an argument of a constructor is invalid, the first operation or `ready()` returns
+//! [`Error::InvalidArgument`] with the name of the argument. Paths begin with `/`. The id of a
+//! member and the name of a service or a task become the name of a znode. So they must not be
+//! empty, `.` or `..`, must not contain `/`, control characters or emoji, and must not begin with
+//! `.zk-`. [`escape_name`] makes a valid name from any text.
+//!
+//! Names that begin with `.zk-` belong to the library. The recipes skip them, and so should a
+//! program that lists children itself.
+//!
+//! Give each recipe a path of its own. As in Curator, any child of its path counts as a member of a
+//! [`DoubleBarrier`] or as a permit of a [`Semaphore`]. And a [`Barrier`] counts as set if another
+//! recipe below it has created its path.
+//!
+//! # Permissions
+//!
+//! A recipe works with the permissions that Curator's recipe needs. None needs ADMIN, or any
+//! permission on `/`. The letters are those of `zk setAcl`: create, delete, read and write. [The
+//! guide](guide::acls) shows how to set ACLs.
+//!
+//! | Recipe | On its path | Elsewhere |
+//! |---|---|---|
+//! | caches, `Config`, `Provider`, `Ddns`, `LeaderView` and other readers | `r` | |
+//! | locks, elections, `DoubleBarrier`, `Group`, `WorkerIds`, `TimeLease` | `cdr` | |
+//! | `Semaphore`, `Registry`, `Fleet`, `Partitioner` | `cr` | |
+//! | a `Semaphore` that is shared with kazoo | `cdr` | `cdr` on `<path>-__lock__` |
+//! | `TaskPool`, `TwoPhaseCommit` | `cdr` | |
+//! | `CronJob` | `crw` | |
+//! | `JobQueue` | `cdrw` | |
+//! | a `JobQueue` that only adds jobs | | `c` on `<path>/ready` and `<path>/delayed` |
+//! | counters, values, `IdAllocator` | `rw` | |
+//! | `ConfigStore` | `rw`; `cdrw` for revisions, and to begin or end a rollout | |
+//! | `Barrier`, `PersistentNode`, `TtlNode` | | `cd` on the parent |
+//! | the producer of a queue | `c`; `cr` with `max_items` | |
+//! | a consumer with `items()` | `dr`; `cdr` to put items back | |
+//! | a consumer with `deliveries()` | `dr` | `cdr` on `<path>-claims` |
+//!
+//! If the recipe's path is missing, its first user also needs `c` on the parent. Clients must be
+//! able to read each other's contenders, members and items, and the workers of a `JobQueue` must
+//! also be able to write its jobs.
+//!
+//! Consumers create `<path>-claims` if they may. If a consumer with `items()` must put an item back
+//! and lacks the permission, it logs a warning and **the item is lost**. Use `deliveries()` for
+//! such a consumer.
+//!
+//! ## ACLs of new znodes
+//!
+//! An item, a member, an instance or a contender gets the ACL of the handle, as with a plain
+//! create. So do the recipe's path and its parents, if they are missing.
+//!
+//! Every other znode derives its ACL from a *source*: the recipe's path, or the item that moves. A
+//! source is *open* if everybody has `cdrw` on it. The derived znodes are:
+//!
+//! - **Directories** as Curator and kazoo have them, the records of leases, and the exit log of a
+//!   fleet. They get a copy of a protected source's ACL, and the handle's ACL if the source is
+//!   open. For a subdirectory, the source already counts as open if everybody has `c`.
+//! - **Records:** revisions, tasks, progress, proposals, votes, and their directories. They also
+//!   get a copy of a protected source's ACL, and the handle's ACL if the source is open.
+//! - **Items** that are dead or put back, and **staged values**. They always get a copy.
+//!   [`with_acl_of`](zk_client::Handle::with_acl_of) gives your own znodes the ACL that a staged
+//!   value would get.
+//!
+//! A copy adds the permissions that the users of the recipe need:
+//!
+//! - A user with `c` on the path gets `cdrw` on the znodes of the first group.
+//! - A user with `d` or `cr` on a queue gets `cdrw` on the directory of the claims.
+//! - A user with `cd` or `cw` on the path gets `cdw` on revisions, tasks and proposals. Nobody
+//!   gains `r` on these.
+//!
+//! ## Hidden password hashes
+//!
+//! Servers show the hashes of `digest` entries only to a client with ADMIN. Any other client knows
+//! only its own login, and the users in the ACL of its handle. It matches them with the hidden
+//! entries by name, so change the default ACL whenever you change a password. A client with several
+//! logins needs such an ACL for revisions, rollouts, tasks and proposals.
+//!
+//! If the ACL of a source has a hash that the client does not know, the client cannot copy it:
+//!
+//! - A directory gets the handle's ACL, and the client logs a warning.
+//! - A record or an item becomes *private*: it has only the entries that its creator knows. The
+//!   client logs a warning. Other users then cannot share a `TaskPool`, a `TwoPhaseCommit` or the
+//!   dead items, and another publisher publishes without a revision.
+//! - `stage()` fails if the unknown user may read the source.
+//!
+//! To avoid this, give the clients ADMIN, or a default ACL that names all users of the path. The
+//! schemes `sasl`, `x509` and `ip` hide nothing.
+//!
+//! ## Markers
+//!
+//! A session keeps a few ephemeral znodes, its *markers*, to find out whether a write without a
+//! reply was applied. Never write to a marker, because its session could then report a lost write
+//! as applied. A session uses the first of these places that the ACLs allow:
+//!
+//! 1. `/.zk-markers`, below the chroot. The setting
+//!    [`marker_directory`](zk_client::ClientConfig::marker_directory) replaces this path, and so
+//!    does the flag `--marker-directory` of `zk`.
+//! 2. `.zk-markers` in an ancestor of the recipe's path, beginning at the root. For `/shop/jobs`,
+//!    that is `/shop/.zk-markers`. If that directory belongs to another user, the session creates
+//!    its own beside it. For a transaction of your own, the deepest place is beside a znode that it
+//!    sets, or beside the directory of its other znodes.
+//! 3. `.zk-markers` among the claims of `deliveries()`, or in the path of `WorkerIds`. Only these
+//!    two use this place, because they need a marker as their fence.
+//!
+//! If the ACLs allow no marker, the client warns once, and tries each refused place again after a
+//! minute. Until then, a write whose reply is lost fails with `Outcome::Unknown`, and the client
+//! does not retry it. Members and registrations still recover by themselves.
+//!
+//! A marker gets the ACL of the handle, which must let the client read and write. All clients that
+//! may create the directory may also create and delete markers in it, unless their hashes are
+//! unknown to its creator. To choose other permissions, create the directory yourself, with `cd`
+//! for each client.
+//!
+//! The directory and the markers count towards quotas. Each session keeps up to 64 idle markers.
+//!
+//! # Compatibility
+//!
+//! The recipes need `zk-server`, or Apache ZooKeeper 3.6 or newer. With an older server, each call
+//! that needs a missing operation fails with `ErrorKind::ServerTooOld`.
+//!
+//! - Without the [extensions](zk_client#extensions) of `zk-server`, the recipes send more requests.
+//! - Before 3.9, Apache's server cannot keep two kinds of persistent watches on one path
+//!   (ZOOKEEPER-4466). That has no effect, because the client merges the watches of a path.
+//! - If the server has no znodes with a TTL, [`TtlNode::create`] fails with
+//!   `ErrorKind::Unimplemented`, because no other kind of znode disappears in the same way.
+//!   [`TtlNode::create_or_ephemeral`] keeps an ephemeral znode instead.
+//!
+//! ## Cost with the extensions
+//!
+//! With the extensions, a client that waits for a mutex, a write lock, a leadership or a permit
+//! reads only the few contenders before it. So the cost of a handover does not depend on the number
+//! of waiters. A client still lists all contenders:
+//!
+//! - for a read lock and its upgrade, for `Semaphore::try_acquire`, and for `participants`
+//! - to pass more than 8 clients in the queue of a semaphore that has permits for all of them
+//! - if none of the 8 children before its own znode is a contender
+//!
+//! A [`Queue`] usually lets the server choose the next item. It still lists its items:
+//!
+//! - while a consumer waits for an item, or has found only a few
+//! - in the formats of kazoo, and for priorities and delays
+//! - while an item that this `Queue` has given back is still there
+//! - for `items()` with a codec, because the consumer must leave an item that it cannot decode
+//!
+//! `deliveries()` needs no list in the last two cases.
 
 #[doc(hidden)]
 pub mod __private;

@@ -137,7 +137,7 @@ async fn restrict(run: &mut TestRun, recipe: &str, rights: Rights, subject: &str
     Ok(())
 }
 
-/// The permissions on the recipe's path that the guide names for the calls of the subject.
+/// The permissions on the recipe's path that the rustdoc names for the calls of the subject.
 fn role_perms(run: &TestRun, recipe: &str) -> Perms {
     let properties = run.recipe.properties();
     Perms::READ

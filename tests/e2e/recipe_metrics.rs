@@ -18,6 +18,22 @@ use zk_testkit::TestServer;
 
 use crate::interop::recipes::with_timeout;
 
+/// The series on which the guide alerts. For each one, a test shows that an exporter receives it.
+const ALERT_SERIES: [&str; 6] = [
+    AGE_GAUGE,
+    DEAD_GAUGE,
+    SUCCESS_GAUGE,
+    LEADER_GAUGE,
+    STALE_GAUGE,
+    EXPIRY_COUNTER,
+];
+const AGE_GAUGE: &str = "zk_recipes_queue_oldest_ready_seconds path=/jobs/webhooks";
+const DEAD_GAUGE: &str = "zk_recipes_queue_jobs path=/jobs/webhooks state=dead";
+const SUCCESS_GAUGE: &str = "zk_recipes_cron_last_success_seconds path=/job";
+const LEADER_GAUGE: &str = "zk_recipes_leader path=/election";
+const STALE_GAUGE: &str = "zk_recipes_config_stale path=/limit";
+const EXPIRY_COUNTER: &str = "zk_client_sessions_ended_total reason=expired";
+
 /// How often each metric was recorded, by name and labels, and the values of the gauges.
 #[derive(Debug, Clone, Default)]
 struct MetricCounts(
@@ -81,7 +97,7 @@ fn an_exporter_receives_the_metrics_of_locks_and_sessions() {
         ("zk_recipes_wait_seconds recipe=mutex", 2),
         ("zk_recipes_held_seconds recipe=mutex", 2),
         ("zk_recipes_losses_total", 1),
-        ("zk_client_sessions_ended_total reason=expired", 1),
+        (EXPIRY_COUNTER, 1),
         (
             "zk_client_watch_gaps_total cause=the session ended and was replaced",
             1,
@@ -130,7 +146,6 @@ fn a_worker_exports_the_numbers_on_which_the_guide_alerts() {
     let seen = MetricCounts::default();
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let read_gauge = |name: &str| f64::from_bits(seen.gauge(name).load(Ordering::Relaxed));
-    let age_gauge = "zk_recipes_queue_oldest_ready_seconds path=/jobs/webhooks";
     let work = async {
         let server = TestServer::start().await.unwrap();
         let zk = server.client().await.unwrap();
@@ -139,7 +154,7 @@ fn a_worker_exports_the_numbers_on_which_the_guide_alerts() {
         zk.ensure("/jobs/webhooks/dead/1-a").await.unwrap();
         tokio::time::sleep(Duration::from_millis(2)).await;
         let is_exported = async {
-            while read_gauge(age_gauge) == 0.0 {
+            while read_gauge(AGE_GAUGE) == 0.0 {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
@@ -148,27 +163,58 @@ fn a_worker_exports_the_numbers_on_which_the_guide_alerts() {
         with_timeout("the gauges", worker).await.unwrap();
     };
     with_local_recorder(&seen, || runtime.block_on(work));
-    let dead_gauge = "zk_recipes_queue_jobs path=/jobs/webhooks state=dead";
-    assert_eq!(read_gauge(dead_gauge), 1.0);
+    assert_eq!(read_gauge(DEAD_GAUGE), 1.0);
+}
 
-    let page = include_str!("../../docs/applications/jobs.md");
-    let (_, alerts) = page.split_once("```yaml\n").unwrap();
-    let (alerts, _) = alerts.split_once("```").unwrap();
-    for gauge in [age_gauge, dead_gauge] {
-        let (name, labels) = gauge.split_once(' ').unwrap();
-        let labels = labels.replace('=', "=\"").replace(' ', "\", ");
-        assert!(alerts.contains(&format!("{name}{{{labels}\"}}")), "{gauge}");
-    }
+#[test]
+fn promtool_accepts_the_alerts_of_the_guide() {
     let rules = tempfile::NamedTempFile::new().unwrap();
-    let alerts = alerts.replace('\n', "\n  ");
+    let alerts = read_alerts().replace('\n', "\n  ");
     std::fs::write(
         &rules,
-        format!("groups:\n- name: jobs\n  rules:\n  {alerts}"),
+        format!("groups:\n- name: guide\n  rules:\n  {alerts}"),
     )
     .unwrap();
     let mut promtool = Command::new("promtool");
     let status = promtool.args(["check", "rules"]).arg(rules.path()).status();
     assert!(status.unwrap().success());
+}
+
+#[test]
+fn the_alerts_of_the_guide_select_exported_series() {
+    let alerts = read_alerts();
+    let mut unused_series = ALERT_SERIES.to_vec();
+    for (start, _) in alerts.match_indices("zk_") {
+        let selector = alerts[start..].split(['}', '\n']).next().unwrap();
+        let series = ALERT_SERIES.iter().find(|series| selects(selector, series));
+        let series = series.unwrap_or_else(|| panic!("no series matches {selector}"));
+        unused_series.retain(|unused| unused != series);
+    }
+    assert!(unused_series.is_empty(), "no alert for {unused_series:?}");
+}
+
+/// Returns the rules in all YAML blocks of the page on monitoring.
+fn read_alerts() -> String {
+    let page = include_str!("../../docs/applications/monitoring.md");
+    let blocks = page.split("```yaml\n").skip(1);
+    blocks
+        .map(|block| block.split_once("```").unwrap().0)
+        .collect()
+}
+
+/// Whether a selector such as `name{state="dead"` matches `name path=/q state=dead`. Any path
+/// matches, and a `.*` in a pattern matches only the empty text.
+fn selects(selector: &str, series: &str) -> bool {
+    let (name, matchers) = selector.split_once('{').unwrap_or((selector, ""));
+    let has_label = |matcher: &str| {
+        if matcher.starts_with("path=") {
+            return series.contains(" path=");
+        }
+        let label = matcher.replace(['"', '~'], "").replace(".*", "");
+        series.split(' ').any(|exported| exported == label)
+    };
+    let has_name = name.split(' ').next() == series.split(' ').next();
+    has_name && matchers.split_terminator(", ").all(has_label)
 }
 
 /// Releases a lock in order, and loses it the second time, with the session.
@@ -198,10 +244,7 @@ async fn lose_a_lock() {
 fn gauges_show_the_leadership_and_a_stale_configuration() {
     let seen = MetricCounts::default();
     let gauges = || {
-        let names = [
-            "zk_recipes_leader path=/election",
-            "zk_recipes_config_stale path=/limit",
-        ];
+        let names = [LEADER_GAUGE, STALE_GAUGE];
         names.map(|name| f64::from_bits(seen.gauge(name).load(Ordering::Relaxed)))
     };
     let script = async {
@@ -243,7 +286,7 @@ fn a_gauge_shows_when_a_scheduled_job_has_last_succeeded() {
     };
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let success = with_local_recorder(&seen, || runtime.block_on(script));
-    let gauge = seen.gauge("zk_recipes_cron_last_success_seconds path=/job");
+    let gauge = seen.gauge(SUCCESS_GAUGE);
     let expected = success.duration_since(std::time::UNIX_EPOCH).unwrap();
     assert_eq!(
         gauge.load(Ordering::Relaxed),

@@ -3,6 +3,8 @@
 
 #[cfg(test)]
 mod links;
+#[cfg(test)]
+mod troubleshooting;
 
 use std::error::Error;
 use std::time::Duration;
@@ -85,11 +87,16 @@ impl Effect {
             ("scheduled-jobs.md", "report_every_night") => ("/schedules/report", "next_time"),
             ("scheduled-jobs.md", "send_invoices") => ("/schedules/invoices", "next_time"),
             ("scheduled-jobs.md", "schedule_reports") => ("/schedules/report", "next_time"),
+            ("services.md", "main") => ("/jobs/mails/done", ""),
+            ("services.md", "keep_cleaning") => ("/locks/cleanup", ""),
+            ("services.md", "serve") => ("/services/web/host-1", ""),
             ("tasks.md", "import") => ("/import/locks/orders", ""),
             ("tasks.md", "import_in_batches") => ("/import/locks/orders", ""),
             ("tasks.md", "poll_feeds") => ("/feeds/locks/news", ""),
             ("tasks.md", "open_accounts") => ("/account-1", ""),
             ("tasks.md", "replicate") => ("/copy/progress/orders", "41"),
+            ("troubleshooting.md", "store_orders") => ("/jobs/orders/done", ""),
+            ("troubleshooting.md", "render_pages") => ("/jobs/pages/done", ""),
             _ => return None,
         };
         Some(Self { path, text })

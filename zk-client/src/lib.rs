@@ -60,6 +60,23 @@
 //! | `srv` | SRV records in connect strings: `dns-srv://example.com`, `_zk._tcp.example.com` |
 //! | `tls` | `ClientBuilder::tls` for PEM files, and `ClientBuilder::rustls_config` |
 //!
+//! # Extensions
+//!
+//! `zk-server` has requests that Apache's server lacks. A connection has these extensions if both
+//! its server and the leader are `zk-server`, unless [`ClientConfig::extensions`] turns them off.
+//! Without them, the client does the same with Apache's requests:
+//!
+//! | Method | With the extensions | Without them |
+//! |---|---|---|
+//! | [`add`](Handle::add) | one request | a read and a write, retried after a conflict |
+//! | [`take`](Handle::take) | one request | a list, a read and a write, retried likewise |
+//! | [`child_pages`](Handle::child_pages) | pages of 1 MiB | all names, then a read per child |
+//! | [`delete_all`](Handle::delete_all) | atomic up to about 20,000 znodes | not atomic |
+//! | [`create_or_set`](Handle::create_or_set) | one request | two, if the znode is missing |
+//! | [`linearizable`](ops::Get::linearizable) | a quorum confirms the read | an extra write |
+//!
+//! `add` and `take` are applied exactly once in both cases, also after a lost reply.
+//!
 //! # Metrics
 //!
 //! With the feature `metrics`, an exporter for the crate `metrics` receives these:
@@ -75,7 +92,8 @@
 //! # Logs
 //!
 //! The client reports problems such as an expired session through the crate `tracing`. To see them,
-//! install a subscriber, for example with `tracing_subscriber::fmt().init()`.
+//! install a subscriber, for example with `tracing_subscriber::fmt().init()`. It must be the global
+//! subscriber, because the client logs from its own threads.
 
 // From the caller to the socket:
 //

@@ -15,6 +15,7 @@
 //! | an example of a test with containers | `examples/container_test` |
 //! | published ports of containers | `docs/operators/containers.md` |
 //! | TLS and SASL for operators | `docs/operators/tls-and-sasl.md` |
+//! | alerts for the servers | `docs/operators/alerts.md` |
 //! | `zk restore` | `docs/operators/backup-and-restore.md` |
 //! | benchmarks | `docs/benchmarks.md` |
 //! | ADR 16: disconnect timeouts | `docs/adr/0016-disconnect-timeouts.md` |
@@ -43,6 +44,7 @@ page!(handlers, "handlers.md");
 page!(how_it_works, "how-it-works.md");
 page!(jobs, "jobs.md");
 page!(locks, "locks.md");
+page!(monitoring, "monitoring.md");
 page!(queues, "queues.md");
 page!(scheduled_jobs, "scheduled-jobs.md");
 page!(services, "services.md");
@@ -50,5 +52,6 @@ page!(tasks, "tasks.md");
 page!(testing, "testing.md");
 page!(tls_and_sasl, "tls-and-sasl.md");
 page!(tutorial, "tutorial.md");
+page!(troubleshooting, "troubleshooting.md");
 page!(values, "values.md");
 page!(what_happens_when, "what-happens-when.md");

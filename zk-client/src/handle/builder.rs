@@ -34,6 +34,40 @@ use crate::session::token::SessionToken;
 ///     .await?;
 /// # Ok(()) });
 /// ```
+///
+/// # TLS
+///
+/// With the feature `tls`, the method `tls` reads PEM files, and `rustls_config` takes your own
+/// `rustls::ClientConfig`. In PEM files, the key must not be encrypted, and the client's
+/// certificate must come before those of its CAs. Each certificate in the trust store counts as a
+/// CA.
+///
+/// The application installs a crypto provider of rustls before it connects. The default features of
+/// rustls give it aws-lc. The provider ring builds faster: add rustls with
+/// `--no-default-features --features ring`, and write `ring` instead of `aws_lc_rs`. But ring lacks
+/// the curve P-521, and refuses the EC keys of Java's `keytool`.
+///
+/// With the feature `java-tls`, the method `java_tls` takes the same settings as `tls`. Use it if
+/// you have one of these:
+///
+/// - a store in PKCS12 or JKS, or an encrypted key
+/// - certificates that Java accepts and rustls refuses: those of version 1, with a host only in the
+///   CN, or with `CA:TRUE` on a server
+/// - a revocation list of version 1 or in DER
+/// - servers whose names you cannot check, so that `verifies_host_name` is `false`
+///
+/// # Authentication
+///
+/// The client authenticates on every connection, before any other request. If a server refuses the
+/// SASL login or other credentials, or requires a login that the client lacks, the client tries the
+/// other servers with an exponential backoff. It logs a warning with the server's name and the
+/// cause, even while other servers work.
+///
+/// Only [`connect`](Self::connect) gives up, with [`ErrorKind::AuthFailed`]. It does so after two
+/// refusals for each address, and after at least six in total. A running client never gives up, so
+/// it recovers when the servers are repaired. If no server accepts its login, its session expires
+/// and its requests wait. A request fails if four servers in a row refuse it because the client has
+/// no login.
 #[derive(Debug, Clone, Default)]
 #[must_use = "a builder does nothing before connect()"]
 pub struct ClientBuilder {

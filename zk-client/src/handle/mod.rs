@@ -374,6 +374,49 @@ impl fmt::Debug for Handle {
 /// zk.close(Duration::from_secs(5)).await;
 /// # Ok(()) });
 /// ```
+///
+/// # When a server hangs
+///
+/// If a reply is late, the client probes the servers. It moves if another server accepts writes,
+/// and its own server is silent, is read-only, or reports that it does not serve. It stays with a
+/// server that is only slow. It also stays while no server accepts writes, as during an election. A
+/// move causes no error, and ends no guard of a recipe.
+///
+/// | The client | It leaves the hung server |
+/// |---|---|
+/// | is connecting | after about 0.5 s |
+/// | waits for a read, a recipe or `commit_once()` | within 2 s |
+/// | is idle | within a third of its session timeout |
+/// | waits for a plain write, whose outcome would be unknown | after two thirds of that timeout |
+/// | knows only one address, such as a load balancer | after two thirds of that timeout |
+///
+/// In the last two cases, a client that holds a guard or another [`Lease`] leaves early enough to
+/// keep it.
+///
+/// # When the process ends or freezes
+///
+/// Other clients get the locks of this client when its session ends. That happens:
+///
+/// - At once, if you call [`close`](Self::close). The guards end first, except those of a
+///   `TimeLease`. Blocking work does not stop with them.
+/// - At once, if `main` returns or panics, or if you drop the last client, recipe and guard. The
+///   client needs a connection for that.
+/// - After the session timeout or the [disconnect
+///   timeout](crate::ClientConfig::disconnect_timeout), if the process crashes, does not handle
+///   SIGTERM, or exits while a guard exists.
+/// - After the session timeout, if the process is frozen or loses its network.
+/// - After the session timeout, if writing to the log blocks the session's thread, for example
+///   because nobody reads the pipe. The guards still end at their `valid_until()`.
+///
+/// The session has a thread of its own. So an application that blocks its threads, deadlocks or
+/// ends its runtime keeps its locks until it drops the guards.
+///
+/// A queue's `items()` can have removed items that it has not returned yet. Both `close` and the
+/// exit of the process put these back first. The exit waits at most a second for the servers. If
+/// the time runs out, the client logs a warning, and those items can be lost.
+///
+/// The child of a `fork` lacks the threads of the library. So fork before you create the first
+/// client, or call `exec` in the child.
 #[derive(Clone, Debug)]
 pub struct Client {
     handle: Handle,
