@@ -9,17 +9,11 @@
 //!
 //! | Subject | Path |
 //! |---|---|
-//! | starting servers, and the command `zk` | `README.md` |
 //! | the example `web_service` | `examples/web_service` |
 //! | the example `distributed_lock` | `examples/distributed_lock` |
-//! | an example of a test with containers | `examples/container_test` |
-//! | published ports of containers | `docs/operators/containers.md` |
 //! | TLS and SASL for operators | `docs/operators/tls-and-sasl.md` |
 //! | alerts for the servers | `docs/operators/alerts.md` |
-//! | `zk restore` | `docs/operators/backup-and-restore.md` |
 //! | benchmarks | `docs/benchmarks.md` |
-//! | ADR 16: disconnect timeouts | `docs/adr/0016-disconnect-timeouts.md` |
-//! | ADR 30: the thread of a session | `docs/adr/0030-independent-sessions.md` |
 //! | kazoo's recipes with Curator's names | `tests/scripts/kazoo_agent.py` |
 
 macro_rules! page {
