@@ -268,6 +268,30 @@ fn gauges_show_the_leadership_and_a_stale_configuration() {
 }
 
 #[test]
+fn a_snoozed_run_of_a_schedule_is_no_failure() {
+    let seen = MetricCounts::default();
+    let script = async {
+        let server = TestServer::start().await.unwrap();
+        let zk = server.client().await.unwrap();
+        let schedule = zk_recipes::Schedule::every(Duration::from_millis(10));
+        let job = zk_recipes::CronJob::new(&zk, "/job", "a", schedule.unwrap());
+        let shutdown = CancellationToken::new();
+        let mut snooze = Some(zk_recipes::JobError::snooze(Duration::ZERO));
+        let snooze_once = job.run(shutdown.cancelled(), |_| {
+            if snooze.is_none() {
+                shutdown.cancel();
+            }
+            std::future::ready(snooze.take().map_or(Ok(()), Err))
+        });
+        snooze_once.await.unwrap();
+    };
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    with_local_recorder(&seen, || runtime.block_on(script));
+    let count = |result| seen.count(&format!("zk_recipes_jobs_total path=/job result={result}"));
+    assert_eq!(["snoozed", "failed", "done"].map(count), [1, 0, 1]);
+}
+
+#[test]
 fn a_gauge_shows_when_a_scheduled_job_has_last_succeeded() {
     let seen = MetricCounts::default();
     let script = async {
