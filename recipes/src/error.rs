@@ -32,7 +32,7 @@ pub enum Error {
     },
     /// Another client has changed the configuration since the caller has read it. See
     /// [`ConfigStore::publish_if`](crate::ConfigStore::publish_if).
-    #[error("{path} has changed since that revision; read it again, and repeat your change")]
+    #[error("{path} has changed since that revision; read it again, and retry your change")]
     #[non_exhaustive]
     Conflict {
         /// The path of the configuration.

@@ -30,7 +30,7 @@ pub(crate) struct RetryJobRequest {
     name: String,
 }
 
-/// Makes a dead letter ready again, with all its attempts.
+/// Makes a dead letter ready again, and resets its count of attempts.
 pub(crate) async fn retry_job(
     zk: UserHandle,
     Json(RetryJobRequest { path, name }): Json<RetryJobRequest>,

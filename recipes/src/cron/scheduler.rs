@@ -248,7 +248,7 @@ impl ElectedInstance {
         let result = written?.status.last_run.map(|run| run.result);
         match (end, result) {
             (AttemptEnd::Failed(error), Some(RunResult::Failed)) => {
-                error!(%error, "the run has failed, and is not repeated");
+                error!(%error, "the run has failed, and is not retried");
             }
             (AttemptEnd::Failed(error), _) if !error.is_snooze() => {
                 warn!(%error, "an attempt of the run has failed");

@@ -223,7 +223,7 @@ impl CronStatus {
             && run.result == RunResult::Retrying
         {
             let scheduled_at = format_rfc3339(run.scheduled_at);
-            warn!(%scheduled_at, "a run is not repeated, because a newer time is due");
+            warn!(%scheduled_at, "a run is not retried, because a newer time is due");
             run.set_retry(None);
         }
 

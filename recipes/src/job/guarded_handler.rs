@@ -51,7 +51,7 @@ impl GuardedHandler {
             && !error.is_snooze()
         {
             let path = held.term().path();
-            warn!(parent: &span, path, %error, "the handler has failed; retrying after a pause");
+            warn!(parent: &span, path, %error, "the handler has failed; retrying after a backoff");
         }
         let held = Arc::into_inner(held).expect("without a time limit, the task has ended");
         (end, held)

@@ -34,7 +34,7 @@ use crate::queue::consumer::{Consumer, on_task_failure};
 use crate::support::attempts::{RetryExt, TaskBackoff};
 use crate::support::clock::now;
 
-const NOT_BEGUN: &str = "cannot begin the job; trying again after a pause";
+const NOT_BEGUN: &str = "cannot begin the job; retrying after a backoff";
 const NOT_RECORDED: &str = "cannot record the result of the job, so its attempt counts as failed";
 
 /// Runs jobs until `signal` completes, or until the client is closed.
@@ -260,7 +260,7 @@ async fn record_crash(job: ClaimedJob, store: Arc<JobStore>) {
     match job.fail_after_crash().await {
         Ok(FailureOutcome::Retry) => {}
         Ok(FailureOutcome::Dead) => record_attempt(&store.path, "dead", Duration::ZERO),
-        Err(error) => job.on_write_error(&error, "cannot move the job; trying again after a pause"),
+        Err(error) => job.on_write_error(&error, "cannot move the job; retrying after a backoff"),
     }
 }
 

@@ -159,7 +159,7 @@ impl UnclaimedItems {
             ErrorKind::SessionEnded(_) => {}
             _ if is_write_conflict(error) => self.queue.pause_item(name),
             _ => {
-                warn!(path, %error, "cannot take the item; trying again after a pause");
+                warn!(path, %error, "cannot take the item; retrying after a backoff");
                 self.queue.pause_item(name);
             }
         }

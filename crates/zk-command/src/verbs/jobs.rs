@@ -56,7 +56,7 @@ letter died. The earliest job of each state comes first.")]
         /// The job queue
         path: String,
     },
-    /// Make dead letters ready again, with all their attempts, and print their names
+    /// Make dead letters ready again, reset their count of attempts, and print their names
     Retry(DeadLetterArgs),
     /// Delete dead letters, and print their names
     Delete(DeadLetterArgs),
