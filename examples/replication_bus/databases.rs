@@ -109,9 +109,9 @@ fn read_last_copied_row(target: &Connection, table: &str) -> Result<i64> {
 }
 
 /// Returns the rows after a position, in order.
-fn read_rows(database: &Connection, table: &str, position: i64, rows_max: i64) -> Result<Vec<Row>> {
+fn read_rows(database: &Connection, table: &str, position: i64, max_rows: i64) -> Result<Vec<Row>> {
     let select = format!("SELECT * FROM {table} WHERE id > ?1 ORDER BY id LIMIT ?2");
     let mut select = database.prepare(&select)?;
-    let rows = select.query_map([position, rows_max], |row| row.try_into())?;
+    let rows = select.query_map([position, max_rows], |row| row.try_into())?;
     rows.collect()
 }

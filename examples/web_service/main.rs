@@ -41,7 +41,7 @@ async fn run_demo(servers: &str) -> Result<()> {
     let zk = Client::connect(servers).await?;
     let options = ConfigStoreOptions::default().check(check_settings);
     let settings = Settings {
-        order_cents_max: 5000,
+        max_order_cents: 5000,
     };
     let store = ConfigStore::with_options(&zk, SETTINGS_PATH, options);
     store.publish(&settings).await?;

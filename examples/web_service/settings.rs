@@ -8,13 +8,13 @@ pub(crate) const SETTINGS_PATH: &str = "/examples/web_service/settings";
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Settings {
     /// The limit for the sum of an order's payments.
-    pub(crate) order_cents_max: u32,
+    pub(crate) max_order_cents: u32,
 }
 
 /// An instance keeps its last valid settings if this rejects the new ones.
 pub(crate) fn check_settings(settings: &Settings) -> Result<(), &'static str> {
-    if settings.order_cents_max == 0 {
-        return Err("order_cents_max must not be 0");
+    if settings.max_order_cents == 0 {
+        return Err("max_order_cents must not be 0");
     }
     Ok(())
 }

@@ -73,7 +73,7 @@ impl Shop {
             None => {}
         }
         let sum = paid_cents.checked_add(cents);
-        let Some(sum) = sum.filter(|sum| *sum <= settings.order_cents_max) else {
+        let Some(sum) = sum.filter(|sum| *sum <= settings.max_order_cents) else {
             return Ok(PaymentResult::AboveLimit);
         };
 

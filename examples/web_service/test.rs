@@ -320,7 +320,7 @@ impl Instance {
 /// Publishes without the service's check, as an operator with `zk config set` does.
 async fn publish_limit(zk: &Client, cents: u32) -> Result<()> {
     let store = ConfigStore::new(zk, "/examples/web_service/settings");
-    Ok(store.publish(&json!({ "order_cents_max": cents })).await?)
+    Ok(store.publish(&json!({ "max_order_cents": cents })).await?)
 }
 
 /// Waits until the queue of receipts has no job.
