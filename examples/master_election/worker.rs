@@ -36,7 +36,7 @@ pub(crate) async fn run(servers: &str, name: &str) -> anyhow::Result<()> {
         match role {
             Ok(Role::Leader(term)) => count_as_master(&zk, &term).await?,
             Ok(_) => println!("is ready to become the master"),
-            // The candidate pauses and tries again.
+            // The candidate retries after a backoff.
             Err(error) => eprintln!("{error}"),
         }
     }

@@ -18,7 +18,7 @@ const TABLES: &str = "
         PRIMARY KEY (order_id, id));
     CREATE TABLE IF NOT EXISTS reports (scheduled_at BIGINT PRIMARY KEY, paid_cents BIGINT);";
 
-/// The caller chooses the id of a payment, so it can repeat a request that had no answer.
+/// The caller chooses the id of a payment, so it can retry a request that had no answer.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct PaymentId {
     pub(crate) order: String,
@@ -110,7 +110,7 @@ impl Database {
         .await
     }
 
-    /// Safe to repeat.
+    /// Idempotent.
     pub(crate) async fn record_receipt(&self, id: &PaymentId) -> Result<()> {
         let update = "UPDATE payments SET has_receipt = TRUE WHERE order_id = ?1 AND id = ?2";
         let key = [id.order.clone(), id.payment.clone()];
@@ -118,7 +118,7 @@ impl Database {
             .await
     }
 
-    /// Safe to repeat: the first report for a time stays. Returns the sum in that report.
+    /// Idempotent: the first report for a time stays. Returns the sum in that report.
     pub(crate) async fn write_report(&self, scheduled_at: i64) -> Result<i64> {
         let insert = "INSERT OR IGNORE INTO reports
                       SELECT ?1, COALESCE(SUM(paid_cents), 0) FROM orders";

@@ -38,7 +38,7 @@ async fn pay(State(shop): State<Arc<Shop>>, Path(id): Path<PaymentId>, body: Str
         Ok(PaymentResult::IdInUse) => (StatusCode::CONFLICT, "this payment has another amount"),
         Err(error) => {
             println!("cannot finish a payment: {error:#}");
-            (StatusCode::SERVICE_UNAVAILABLE, "repeat this request")
+            (StatusCode::SERVICE_UNAVAILABLE, "retry this request")
         }
     }
 }

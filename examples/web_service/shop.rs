@@ -30,7 +30,7 @@ pub(crate) struct Shop {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Receipt {
     id: PaymentId,
-    /// The token of the request that has added the job. A request that is repeated after a 503 adds
+    /// The token of the request that has added the job. A request that is retried after a 503 adds
     /// another job, but only one request stores the payment.
     token: FencingToken,
 }
@@ -93,7 +93,7 @@ impl Shop {
         // From here on, the request that has added this job can no longer store its payment.
         drop(self.lock_order(&id.order).await?);
         if let Some(cents) = self.database.read_unsent_receipt(id, *token).await? {
-            // After a crash, this can be repeated. Give a mail service the id as idempotency key.
+            // After a crash, this can run again. Give a mail service the id as idempotency key.
             println!(
                 "has sent a receipt for {}/{}: {cents} cents",
                 id.order, id.payment

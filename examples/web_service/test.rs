@@ -147,7 +147,7 @@ async fn a_request_that_the_fence_refuses_and_its_repetition_send_one_receipt() 
         "CREATE TRIGGER later_holder AFTER INSERT ON orders
          BEGIN UPDATE orders SET fence = fence + 1; END",
     )?;
-    assert_eq!(instance.pay("a", "100").await?, "503 repeat this request");
+    assert_eq!(instance.pay("a", "100").await?, "503 retry this request");
     assert_eq!(query(&database, "SELECT COUNT(*) FROM payments")?, 0);
     wait_for("200 paid", async || instance.pay("a", "100").await).await?;
 
@@ -175,7 +175,7 @@ async fn an_instance_starts_answers_and_stops_during_an_outage() -> Result<()> {
     server.stop().await?;
     // The request's deadline is 2 s. A session would expire after 30 s.
     let answer = timeout(Duration::from_secs(20), instance.pay("c", "0")).await??;
-    assert_eq!(answer, "503 repeat this request");
+    assert_eq!(answer, "503 retry this request");
     instance.stop().await.map(drop)
 }
 

@@ -31,7 +31,7 @@ pub(crate) async fn run(servers: &str) -> anyhow::Result<()> {
 }
 
 /// The worker removes the job from the queue after `Ok`. If the process is killed just before that,
-/// another worker does the job again. So this function must be safe to repeat.
+/// another worker does the job again. So this function must be idempotent.
 async fn resize(job: Job<ResizeJob>) -> Result<(), JobError> {
     let ResizeJob { image, width } = job.args();
     println!("{STARTED_LINE_PREFIX}{image}");
