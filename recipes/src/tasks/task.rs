@@ -47,6 +47,9 @@ pub enum Standby {
 #[non_exhaustive]
 pub struct Task {
     /// Describes the work. The application defines the content.
+    ///
+    /// The task's JSON has these bytes as a string if they are UTF-8, and otherwise as
+    /// `{"base64": "…"}`.
     #[serde(with = "crate::layout::payload")]
     pub data: Bytes,
     /// Which other members stand by to take over the task. A mode that only a later release knows
