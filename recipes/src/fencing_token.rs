@@ -30,8 +30,11 @@ use zk_client::Zxid;
 ///
 /// # Which guards can fence
 /// A fence needs holders that exclude each other. So you can fence with the token of a
-/// [`Mutex`](crate::Mutex), a writer of an [`RwLock`](crate::RwLock), a leader, a partition or a
-/// task.
+/// [`Mutex`](crate::Mutex), a writer of an [`RwLock`](crate::RwLock), a leader, a scheduled run, a
+/// partition or a task.
+///
+/// The attempts of one [`Job`](crate::Job) exclude each other, but different jobs overlap. So fence
+/// with a job's token only what no other job writes.
 ///
 /// A [`MultiLock`](crate::MultiLock) has a token for each lock. Fence each resource with
 /// [`token_of`](crate::lock::MultiLockGuard::token_of), because the guard's `token()` can be higher

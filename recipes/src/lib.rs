@@ -140,7 +140,8 @@
 //! release that was refused also continues in the background.
 //!
 //! The streams of elections and queues return the error, back off, and continue. So log the error
-//! and call `next()` again. A stream returns `None` if it cannot continue.
+//! and call `next()` again. A stream returns `None` if it cannot continue. `next()` needs no
+//! import, and each stream also implements `futures::Stream`.
 //!
 //! Servers send no events for a znode that the client may not read, and a change of an ACL fires no
 //! watch. This is the only reason for which the recipes poll. Every 30 s, holders, waiters, members

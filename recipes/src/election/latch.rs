@@ -131,6 +131,9 @@ impl LeaderLatch {
     /// | returns [`JobError::retry_after`] or [`JobError::snooze`] | campaigns after that delay |
     /// | loses the leadership, or releases its guard | drops the handler, and campaigns again |
     ///
+    /// With a [`cooldown`](ElectionOptions::cooldown), the candidate waits at least that long in
+    /// each of these cases.
+    ///
     /// After the shutdown has begun, the handler can await [`stopping`](Term::stopping), and gets
     /// its [grace](ElectionOptions::shutdown_grace). This call returns at most 3 s after that,
     /// even without a connection. It waits longer only for a handler that blocks its thread.

@@ -48,7 +48,8 @@ use crate::error::BoxError;
 /// | returns `retry_after` | also waits for that delay, unless it is rebalanced |
 /// | returns `snooze` | waits in the same way, and has not failed |
 ///
-/// The backoff of leaders, partitions and tasks grows from 50 ms to 10 s.
+/// The backoff of leaders, partitions and tasks grows from 50 ms to 10 s. A leader waits at least
+/// for its [`cooldown`](crate::election::ElectionOptions::cooldown), if it has one.
 ///
 /// # How a handler is stopped
 /// The recipe holds the work until the handler's task has ended, even if the handler drops its

@@ -242,7 +242,7 @@ queue! {
     ///
     /// # Quotas
     /// `items` and `ack` need no space, so they work with a full quota. But if the quota also
-    /// refuses the client's idempotency key, a lost reply becomes an error with an [unknown
+    /// refuses the client's [marker](crate#markers), a lost reply becomes an error with an [unknown
     /// outcome](zk_client::Outcome::Unknown). For `items`, that error means that an item may be
     /// lost.
     ///
