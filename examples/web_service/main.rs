@@ -10,6 +10,8 @@ mod service;
 mod settings;
 mod shop;
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, bail};
 use rustix::process::Signal;
 use zk_client::Client;
@@ -53,7 +55,9 @@ async fn run_demo(servers: &str) -> Result<()> {
     for id in ["web-1", "web-2"] {
         timeline.spawn_process(id, &[servers, "serve", id, database])?;
         let line = wait_for_line(&mut timeline, id, "listens on ").await?;
-        addresses.push(line.replace("listens on ", ""));
+        let address = line.replace("listens on ", "");
+        timeline.print_during(wait_until_ready(&address)).await?;
+        addresses.push(address);
     }
 
     // The second request repeats the first one.
@@ -72,6 +76,17 @@ async fn run_demo(servers: &str) -> Result<()> {
         wait_for_line(&mut timeline, id, "has stopped").await?;
     }
     Ok(())
+}
+
+/// Waits as a load balancer does, which sends requests only to an instance that is ready.
+async fn wait_until_ready(address: &str) -> Result<()> {
+    loop {
+        let answer = http::call(address, "GET /ready", "").await?;
+        if answer.starts_with("200") {
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
 }
 
 /// Waits until a process has printed a line with this start, now or earlier, and returns it.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 use zk_client::Client;
 use zk_recipes::config::ConfigOptions;
@@ -65,7 +65,10 @@ impl Shop {
 
     /// Stores a payment once, however often it is requested. The future may be dropped at any time.
     pub(crate) async fn pay(&self, id: PaymentId, cents: u32) -> Result<PaymentResult> {
-        let settings = self.settings.ready().await?;
+        let settings = self
+            .settings
+            .current()
+            .context("there are no settings yet")?;
         let (guard, paid_cents) = self.lock_order(&id.order).await?;
         match self.database.read_payment(&id).await? {
             Some(stored_cents) if stored_cents == cents => return Ok(PaymentResult::Stored),

@@ -190,6 +190,7 @@ async fn an_instance_leaves_the_registry_and_then_finishes_its_requests() -> Res
     let registry = Registry::<Value>::new(&zk, "/examples/web_service/services");
     let count = async || Ok(registry.instances("shop").await?.len().to_string());
     wait_for("1", count).await?;
+    wait_for("200 ok", async || instance.ready().await).await?;
 
     let mut request = instance.begin_request().await?;
     let finish_request = async {
