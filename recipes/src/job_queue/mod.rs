@@ -71,8 +71,9 @@ use store::{JobStore, JobTarget};
 /// - **Stored retries.** The attempts, the last error and the time of the next attempt outlast all
 ///   workers. The ensemble's clock decides when a job is due.
 /// - **A crash is a failed attempt.** The job's backoff begins when the worker's session has
-///   expired. A poison job that kills its process also fails the other jobs of that process, but
-///   the jitter gives them different retry times.
+///   expired. A poison job that kills its process also fails the other jobs of that process, and
+///   the jitter separates them only once the backoff is longer than a job. With a low
+///   [`max_attempts`](JobQueueOptions::max_attempts), they can become dead letters before that.
 /// - **Order.** Jobs begin roughly in the order of arrival. A retry goes to the end of the queue.
 ///
 /// # Znodes
