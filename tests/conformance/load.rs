@@ -53,9 +53,9 @@ pub(super) fn the_cost_of_a_call_is_flat(cell: &mut TableCell) -> Result<Verdict
         return Ok(Empty("a server without pages lists all children"));
     }
     let mut costs = STATED_COSTS.iter();
-    if let Some((_, page, text)) = costs.find(|(row, ..)| cell.name.starts_with(row)) {
-        ensure!(page.contains(text), "the guide lacks {text:?}");
-        return Ok(Empty("the guide states a cost that grows"));
+    if let Some((_, source, text)) = costs.find(|(row, ..)| cell.name.starts_with(row)) {
+        ensure!(source.contains(text), "the rustdoc lacks {text:?}");
+        return Ok(Empty("the rustdoc states a cost that grows"));
     }
     let mut measure = |users| {
         cell.run(async |run| with_observers(&run, users, measure_changes(&run, users)).await)
@@ -129,59 +129,68 @@ fn numbered_actor(run: &TestRun, number: usize) -> Actor {
     actor
 }
 
-macro_rules! guide_page {
-    ($name:literal) => {
-        include_str!(concat!("../../docs/applications/", $name, ".md"))
+macro_rules! recipe_source {
+    ($path:literal) => {
+        include_str!(concat!("../../recipes/src/", $path))
     };
 }
 
-/// The rows whose cost grows, each with its page and the text that says so.
+/// The rows whose cost grows, each with its source file and the text in its rustdoc that says so.
+/// The text must be within one line of that file.
 const STATED_COSTS: &[(&str, &str, &str)] = &[
     (
         "RwLock read",
-        guide_page!("locks"),
+        recipe_source!("lock/rw.rs"),
         "A reader lists all contenders",
     ),
     (
         "RwLock upgrade",
-        guide_page!("locks"),
+        recipe_source!("lock/rw.rs"),
         "A reader lists all contenders",
     ),
     (
         "DoubleBarrier",
-        guide_page!("barriers"),
+        recipe_source!("barrier/double.rs"),
         "lists all members",
     ),
     (
         "WorkerIds",
-        guide_page!("values"),
-        "lists the taken numbers",
+        recipe_source!("value/worker.rs"),
+        "lists the taken ones",
     ),
     (
         "DelayQueue",
-        guide_page!("queues"),
+        recipe_source!("queue/queues.rs"),
         "Each idle consumer watches the queue",
     ),
-    ("Config", guide_page!("configuration"), "lists the history"),
+    (
+        "Config",
+        recipe_source!("config/store.rs"),
+        "lists the history",
+    ),
     (
         "Partitioner",
-        guide_page!("tasks"),
+        recipe_source!("tasks/partitioner.rs"),
         "Every member watches the list of members",
     ),
     (
         "TaskPool worker",
-        guide_page!("tasks"),
+        recipe_source!("tasks/pool.rs"),
         "Every member watches the members",
     ),
     (
         "TaskPool standby",
-        guide_page!("tasks"),
+        recipe_source!("tasks/pool.rs"),
         "Every member watches the members",
     ),
     (
         "TwoPhaseCommit/",
-        guide_page!("tasks"),
+        recipe_source!("tasks/two_phase_commit.rs"),
         "Each client of a site watches",
     ),
-    ("TimeLease", guide_page!("tasks"), "tries once per second"),
+    (
+        "TimeLease",
+        recipe_source!("tasks/lease.rs"),
+        "one attempt per second",
+    ),
 ];
