@@ -144,10 +144,9 @@
 //! import, and each stream also implements `futures::Stream`.
 //!
 //! Servers send no events for a znode that the client may not read, and a change of an ACL fires no
-//! watch. This is the only reason for which the recipes poll. Every 30 s, holders, waiters, members
-//! and watching consumers read their znodes again, and a cache checks its root and the number of
-//! the root's children. If any other znode of a cache becomes unreadable, the cache misses its
-//! changes until the next connection.
+//! watch. So every 30 s, holders, waiters, members and watching consumers read their znodes again,
+//! and a cache checks its root and the number of the root's children. If any other znode of a cache
+//! becomes unreadable, the cache misses its changes until the next connection.
 //!
 //! A server closes the connection if a request exceeds its `jute.maxbuffer`, which is 1 MiB by
 //! default. So the client refuses requests above its own

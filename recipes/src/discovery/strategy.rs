@@ -159,7 +159,7 @@ impl<P> Strategy<P> for LeastLoaded {
     }
 }
 
-/// Uses the same instance as long as it exists.
+/// Uses the same instance until it is gone, out of service, or left out after failures.
 ///
 /// ```
 /// # use zk_recipes::{discovery::*, *};
