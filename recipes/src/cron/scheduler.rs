@@ -35,7 +35,7 @@ use crate::error::{Error, LossReason, Result};
 use crate::fencing_token::FencingToken;
 use crate::guard::term::{EndTermOnDrop, LossPolicy, NodeTerm, Term};
 use crate::job::metrics::{record_attempt, record_last_success, record_wait};
-use crate::job::{AttemptEnd, HandlerTask, JobError, RetryAdvice, Shutdown};
+use crate::job::{AttemptEnd, HandlerTask, JobError, Shutdown};
 use crate::layout::{CRON_ELECTION, child_path};
 use crate::lock::options::LockOptions;
 use crate::queue::consumer::on_task_failure;
@@ -348,11 +348,7 @@ const fn metric_label(end: &AttemptEnd, recorded: &Result<Option<RunResult>>) ->
     match (end, recorded) {
         (_, Ok(Some(RunResult::Succeeded))) => "done",
         (AttemptEnd::Interrupted, Ok(_)) => "interrupted",
-        (AttemptEnd::Failed(error), Ok(Some(_)))
-            if matches!(error.advice, RetryAdvice::Snooze(_)) =>
-        {
-            "snoozed"
-        }
+        (AttemptEnd::Failed(error), Ok(Some(_))) if error.is_snooze() => "snoozed",
         (_, Ok(Some(RunResult::Retrying))) => "failed",
         (_, Ok(Some(RunResult::Failed))) => "dead",
         _ => "lost",

@@ -94,7 +94,9 @@ impl HandlerTask {
 /// have caused it, so it does not count as a failed attempt. A delay that the handler has asked for
 /// still applies.
 fn excuse_failure(error: &JobError) -> AttemptEnd {
-    warn!(%error, "the handler has failed while it was stopping");
+    if !error.is_snooze() {
+        warn!(%error, "the handler has failed while it was stopping");
+    }
     match error.advice.delay() {
         Some(delay) => AttemptEnd::Failed(JobError::snooze(delay)),
         None => AttemptEnd::Interrupted,

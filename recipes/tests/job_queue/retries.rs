@@ -15,6 +15,31 @@ use crate::warnings::record_warnings;
 const DAY: Duration = Duration::from_secs(86_400);
 
 #[tokio::test]
+async fn a_shutdown_logs_the_error_of_a_handler_but_not_its_snooze() {
+    use_test_runtime();
+    let (_server, zk) = start_with_client().await;
+    let jobs = open_jobs(&zk, JobQueueOptions::default().shutdown_grace(DAY));
+    jobs.put_all(&[0, 1]).await.unwrap();
+    let (sender, mut started) = mpsc::unbounded_channel();
+    let both_started = async { [started.recv().await, started.recv().await] };
+    let run = jobs.run(both_started, |job| {
+        sender.send(()).unwrap();
+        async move {
+            job.stopping().await;
+            match job.args() {
+                0 => Err(JobError::snooze(DAY)),
+                _ => Err("half done".into()),
+            }
+        }
+    });
+    let log = record_warnings(async { run.await.unwrap() }).await;
+    assert!(
+        log.contains("half done") && !log.contains("snooze"),
+        "{log}"
+    );
+}
+
+#[tokio::test]
 async fn a_dead_letter_has_its_last_error_its_host_and_its_attempts() {
     use_test_runtime();
     let (_server, zk) = start_with_client().await;
