@@ -81,6 +81,11 @@ impl From<u32> for Limit {
 /// A permit is lost in the same cases as a [`Mutex`](crate::Mutex). A paused process notices that
 /// late, and [no fence](crate::FencingToken#which-guards-can-fence) can enforce the limit then.
 ///
+/// A client that crashes keeps its permits and its places in the queue until its session expires.
+/// Later clients leave a permit for each of these places, or wait behind them. So a crash can stop
+/// a busy semaphore for that long, as in Curator, even if some permits are free. A
+/// [disconnect timeout](zk_client::ClientConfig::disconnect_timeout) shortens the gap.
+///
 /// # Znodes
 /// ```text
 /// <path>/locks/_c_<uuid>-lock-<sequence>      a client that waits
