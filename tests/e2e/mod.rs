@@ -27,6 +27,7 @@ mod recipe_metrics;
 pub(crate) mod reconfig;
 mod rejoin;
 pub(crate) mod replay;
+mod restore_points;
 mod securing;
 mod suspended_leader;
 mod tower;

@@ -161,8 +161,8 @@ impl DataDirectories {
     }
 
     pub(crate) fn quarantine_store(&self) -> QuarantineStore {
-        let config = &self.config;
-        QuarantineStore::new(Arc::clone(&self.fs), &config.data_dir, &config.data_log_dir)
+        let fs = Arc::clone(&self.fs);
+        QuarantineStore::in_version_dirs(fs, self.snap_dir.clone(), self.log_dir.clone())
     }
 
     pub(crate) fn exists(&self, path: &Path) -> Result<bool, IoError> {
@@ -173,11 +173,21 @@ impl DataDirectories {
         self.fs.remove(path).context(IoOp::Remove, path)
     }
 
-    /// Removes a file that may be long. The file loses its name now, and `SpaceReclaimer` frees the
-    /// disk space later.
+    /// Removes a log or a snapshot, also of a quarantined copy. The file loses its name now, and
+    /// `SpaceReclaimer` frees the disk space later.
     pub(crate) fn remove_file_lazily(&self, path: &Path) -> Result<(), IoError> {
-        let removed = path.with_file_name(names::removed_file_name(path));
-        self.fs.rename(path, &removed).context(IoOp::Remove, path)
+        let dir = if path.starts_with(&self.log_dir) {
+            &self.log_dir
+        } else {
+            &self.snap_dir
+        };
+        let removed = dir.join(names::removed_file_name(path));
+        self.fs.rename(path, &removed).context(IoOp::Remove, path)?;
+        // A move out of a copy is durable only when both directories are synced.
+        if path.parent() != Some(dir) {
+            self.sync_dir(dir)?;
+        }
+        Ok(())
     }
 
     pub(crate) fn sync_dir(&self, dir: &Path) -> Result<(), IoError> {

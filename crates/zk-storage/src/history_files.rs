@@ -56,6 +56,11 @@ pub(crate) fn write_tag(dirs: &DataDirectories, tag: &HistoryTag) -> Result<(), 
     tag_log_dir(dirs, is_copy_outdated.then_some(tag))
 }
 
+/// The id in a snapshot directory, such as that of a quarantined copy. A corrupt id counts as none.
+pub(crate) fn read_id(dirs: &DataDirectories, dir: &Path) -> Option<ClusterId> {
+    Some(read_tag_in(dirs, dir).ok()??.id)
+}
+
 /// A corrupt id counts as none.
 fn read_final_id(dirs: &DataDirectories, dir: &Path) -> Option<ClusterId> {
     let tag = read_tag_in(dirs, dir).ok()??;

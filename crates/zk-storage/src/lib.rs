@@ -84,7 +84,7 @@ pub use snapshot::{
 };
 pub use space_reclaimer::{ReclaimOutcome, SpaceReclaimer};
 pub use storage::{RecoveredStorage, Storage};
-pub use stored_history::{RestorePoint, StoredHistory, StoredHistoryError};
+pub use stored_history::{ReplacedCopy, RestorePoint, StoredHistory, StoredHistoryError};
 pub use worker::{
     HostJobOutcome, JobError, JobOutcome, MARK_SYNC_IDLE_DELAY, SnapshotFeedError, StorageJob,
     StorageWorker, WorkerHost,

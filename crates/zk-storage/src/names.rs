@@ -131,6 +131,21 @@ pub(crate) fn warn_about_invalid_names(fs: &dyn FileSystem, dir: &Path) -> Resul
     Ok(())
 }
 
+/// Sorts the files of a quarantined copy into snapshots and logs, and keeps their order.
+pub(crate) fn split_data_files(files: &[(PathBuf, u64)]) -> (Vec<DataFile>, Vec<DataFile>) {
+    let select = |parse: fn(&str) -> Option<Zxid>| {
+        let parsed = files.iter().filter_map(|(path, bytes)| {
+            Some(DataFile {
+                zxid: parse(path.file_name()?.to_str()?)?,
+                path: path.clone(),
+                bytes: *bytes,
+            })
+        });
+        parsed.collect()
+    };
+    (select(parse_snapshot_name), select(parse_log_name))
+}
+
 fn list_data_files(
     fs: &dyn FileSystem,
     dir: &Path,

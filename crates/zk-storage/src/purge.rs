@@ -5,8 +5,9 @@
 //! logs after it. A server can append in the meantime, because a log that begins now is newer than
 //! all of these.
 //!
-//! The server's own purge also keeps what it needs to rebuild every state since a given time.
-//! [`crate::disk_space`] limits the space of these files.
+//! The server's own purge also keeps what it needs to rebuild every state since a given time, also
+//! in the copies that a leader's snapshot has replaced. [`crate::disk_space`] limits the space of
+//! these files.
 
 use std::io;
 use std::num::NonZeroUsize;
@@ -14,13 +15,15 @@ use std::path::{Path, PathBuf};
 
 use zk_proto::Zxid;
 
+use crate::directories::DataDirectories;
 use crate::error::IoContext;
 use crate::log::sequence::{first_txn_time_ms, oldest_needed_log};
 use crate::names::DataFile;
+use crate::quarantine::CopyId;
 use crate::snapshot::looks_finished;
 use crate::{
-    FileId, FileSystem, IoError, IoOp, SnapshotReadError, StorageConfig, atomic, names,
-    read_snapshot,
+    FileId, FileSystem, IoError, IoOp, QuarantineKind, QuarantinedCopy, SnapshotReadError,
+    StorageConfig, atomic, names, read_snapshot,
 };
 
 /// Why an [`ExternalPurge`] failed. Every remaining snapshot still has its logs.
@@ -134,25 +137,64 @@ pub(crate) fn find_intact_snapshot(
     Ok(None)
 }
 
-/// The newest snapshot that is known to show a state before `time_ms`, or else the oldest one.
-/// Snapshots have no time, but the log that begins after a snapshot has a later one.
-pub(crate) fn find_snapshot_before(
-    fs: &dyn FileSystem,
-    snap_dir: &Path,
-    log_dir: &Path,
-    time_ms: i64,
-) -> Result<Zxid, IoError> {
-    let logs = names::list_logs(fs, log_dir)?;
-    let mut found = Zxid::ZERO;
-    for snapshot in names::list_snapshots(fs, snap_dir)? {
-        let next_log = logs.iter().find(|log| log.zxid > snapshot.zxid);
-        match next_log.and_then(|log| first_txn_time_ms(fs, log)) {
-            Some(later_ms) if later_ms > time_ms => break,
-            Some(_) if looks_finished(fs, &snapshot.path, snapshot.bytes)? => found = snapshot.zxid,
-            Some(_) | None => {}
+/// The oldest snapshot of a server that a purge keeps because of its time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RetentionStart {
+    /// No snapshot is known to be old enough, so all files stay.
+    Unknown,
+    /// The older copies and this copy's older snapshots have expired.
+    InCopy(CopyId, Zxid),
+    /// All copies and the older snapshots of the present history have expired.
+    InHistory(Zxid),
+}
+
+impl RetentionStart {
+    /// Finds the newest snapshot that is known to show a state before `time_ms`. The replaced
+    /// copies and the present history count as one sequence.
+    ///
+    /// Snapshots have no time, but the log that begins after a snapshot has a later one.
+    pub(crate) fn find(dirs: &DataDirectories, time_ms: i64) -> Result<Self, IoError> {
+        let fs = &*dirs.fs;
+        let copies = dirs.quarantine_store().list()?;
+        let replaced = copies
+            .iter()
+            .filter(|copy| copy.kind == QuarantineKind::Replaced)
+            .map(|copy| (Some(copy.id()), names::split_data_files(&copy.files)));
+        let own_snapshots = names::list_snapshots(fs, &dirs.snap_dir)?;
+        let own_logs = names::list_logs(fs, &dirs.log_dir)?;
+        let mut start = Self::Unknown;
+        for (copy, (snapshots, logs)) in replaced.chain([(None, (own_snapshots, own_logs))]) {
+            for DataFile { zxid, path, bytes } in snapshots {
+                let next_log = logs.iter().find(|log| log.zxid > zxid);
+                match next_log.and_then(|log| first_txn_time_ms(fs, log)) {
+                    Some(later_ms) if later_ms > time_ms => return Ok(start),
+                    // An unreadable snapshot must not stop the purge for ever.
+                    Some(_) if matches!(looks_finished(fs, &path, bytes), Ok(true)) => {
+                        start = copy.map_or(Self::InHistory(zxid), |id| Self::InCopy(id, zxid));
+                    }
+                    Some(_) | None => {}
+                }
+            }
+        }
+        Ok(start)
+    }
+
+    /// Whether the snapshot of `zxid` in a replaced copy has expired.
+    pub(crate) fn is_after(self, copy: CopyId, zxid: Zxid) -> bool {
+        match self {
+            Self::Unknown => false,
+            Self::InCopy(first_copy, first_zxid) => (copy, zxid) < (first_copy, first_zxid),
+            Self::InHistory(_) => true,
         }
     }
-    Ok(found)
+
+    /// The oldest snapshot of the present history that has not expired.
+    pub(crate) const fn zxid_in_history(self) -> Zxid {
+        match self {
+            Self::Unknown | Self::InCopy(..) => Zxid::ZERO,
+            Self::InHistory(zxid) => zxid,
+        }
+    }
 }
 
 /// The files that a purge removes, oldest first.
@@ -193,19 +235,37 @@ impl ObsoleteFiles {
         })
     }
 
+    /// All snapshots and logs of a copy.
+    pub(crate) fn of_copy(copy: &QuarantinedCopy) -> Self {
+        let (snap_dir, log_dir) = copy.version_dirs();
+        let (snapshots, logs) = names::split_data_files(&copy.files);
+        Self {
+            snap_dir,
+            log_dir,
+            snapshots,
+            logs,
+        }
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = &DataFile> {
         self.snapshots.iter().chain(&self.logs)
     }
 
     /// Each snapshot with the files that it needs in addition to those of the next snapshot, newest
-    /// first.
+    /// first. The oldest snapshot also has all older logs.
     pub(crate) fn snapshots_with_own_files(
         &self,
     ) -> impl Iterator<Item = (Zxid, impl Iterator<Item = &DataFile>)> {
         let mut remaining_logs = &self.logs[..];
-        self.snapshots.iter().rev().map(move |snapshot| {
+        let snapshots = self.snapshots.iter().enumerate().rev();
+        snapshots.map(move |(index, snapshot)| {
             let later = remaining_logs.partition_point(|log| log.zxid <= snapshot.zxid);
-            let (older, needed) = remaining_logs.split_at(later.saturating_sub(1));
+            let first = if index == 0 {
+                0
+            } else {
+                later.saturating_sub(1)
+            };
+            let (older, needed) = remaining_logs.split_at(first);
             remaining_logs = older;
             (snapshot.zxid, std::iter::once(snapshot).chain(needed))
         })

@@ -10,20 +10,31 @@ use zk_proto::{LOG_HEADER_BYTES, TxnRecord, Zxid};
 
 use crate::directories::DataDirectories;
 use crate::error::IoContext;
-use crate::log::flushed_mark::read_mark_unless_copied;
+use crate::log::flushed_mark::{read_committed_zxid, read_mark_unless_copied};
 use crate::log::sequence::{first_txn_time_ms, oldest_needed_log};
 use crate::names::DataFile;
 use crate::recover::{recover_snapshot, replay_logs};
 use crate::snapshot::looks_finished;
 use crate::{
-    FileSystem, IoError, IoOp, RecoverError, RecoverySink, StorageConfig, TxnLogItem, TxnLogReader,
-    names,
+    FileSystem, IoError, IoOp, QuarantineKind, RecoverError, RecoverySink, StorageConfig,
+    TxnLogItem, TxnLogReader, history_files, names,
 };
 
 /// The snapshots and logs in two directories.
 #[derive(Debug)]
 pub struct StoredHistory {
     dirs: DataDirectories,
+    /// `Some` if [`replaced_copies`](Self::replaced_copies) has found this history.
+    copy: Option<ReplacedCopy>,
+}
+
+/// A quarantined copy with earlier states of a server's present history.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ReplacedCopy {
+    /// The copy's `dataDir`.
+    pub path: PathBuf,
+    /// The copy's last restore point. The ensemble may have dropped the transactions after it.
+    pub committed_zxid: Zxid,
 }
 
 /// A transaction after which the state can be rebuilt.
@@ -101,7 +112,61 @@ impl StoredHistory {
         }
         let dirs =
             DataDirectories::without_locks(fs, StorageConfig::new(data_dir), snap_dir, log_dir);
-        Ok(Self { dirs })
+        Ok(Self { dirs, copy: None })
+    }
+
+    /// The copies with earlier states of this history, oldest first. Each ends with its committed
+    /// zxid. The transactions between two of them are missing, so each must be replayed alone.
+    ///
+    /// A copy with another cluster id, or from before a loss of committed transactions, may have
+    /// states that this history never had. Such copies are left out.
+    ///
+    /// # Errors
+    /// [`IoError`].
+    pub fn replaced_copies(&self) -> Result<Vec<Self>, IoError> {
+        let dirs = &self.dirs;
+        let Some(cluster_id) = history_files::read_id(dirs, &dirs.snap_dir) else {
+            return Ok(Vec::new());
+        };
+        let copies = dirs.quarantine_store().list()?;
+        let last_loss = copies
+            .iter()
+            .rposition(|copy| copy.kind == QuarantineKind::Committed);
+        let mut histories = Vec::new();
+        for copy in copies.into_iter().skip(last_loss.unwrap_or(0)) {
+            let (snap_dir, log_dir) = copy.version_dirs();
+            if copy.kind != QuarantineKind::Replaced
+                || history_files::read_id(dirs, &snap_dir) != Some(cluster_id)
+            {
+                continue;
+            }
+            let committed_zxid = read_committed_zxid(&*dirs.fs, &log_dir)?;
+            let config = StorageConfig::new(&copy.data_dir);
+            let fs = Arc::clone(&dirs.fs);
+            histories.push(Self {
+                dirs: DataDirectories::without_locks(fs, config, snap_dir, log_dir),
+                copy: Some(ReplacedCopy {
+                    path: copy.data_dir,
+                    committed_zxid,
+                }),
+            });
+        }
+        Ok(histories)
+    }
+
+    /// `None` for the directories that were passed to [`open`](Self::open).
+    #[must_use]
+    pub const fn as_copy(&self) -> Option<&ReplacedCopy> {
+        self.copy.as_ref()
+    }
+
+    /// Whether the name of a snapshot shows that a replay up to `zxid` can begin.
+    ///
+    /// # Errors
+    /// [`IoError`].
+    pub fn has_snapshot_up_to(&self, zxid: Zxid) -> Result<bool, IoError> {
+        let snapshots = names::list_snapshots(&*self.dirs.fs, &self.dirs.snap_dir)?;
+        Ok(snapshots.first().is_some_and(|oldest| oldest.zxid <= zxid))
     }
 
     /// The highest zxid that the names of the files and the epoch files show.
@@ -121,13 +186,13 @@ impl StoredHistory {
         Ok(mark.map(|mark| mark.zxid))
     }
 
-    /// The last readable transaction whose time is at most `time_ms`, if the logs have one.
+    /// The last readable transaction whose time is at most `time_ms`, if the files have one.
     ///
     /// # Errors
     /// [`IoError`].
     pub fn zxid_at(&self, time_ms: i64) -> Result<Option<Zxid>, IoError> {
         let fs = &*self.dirs.fs;
-        let mut logs = names::list_logs(fs, &self.dirs.log_dir)?;
+        let mut logs = self.list_logs()?;
         let mut first = 0;
         for (index, log) in logs.iter().enumerate() {
             match first_txn_time_ms(fs, log) {
@@ -136,7 +201,14 @@ impl StoredHistory {
                 None => {}
             }
         }
-        let mut last = None;
+        // No log has the last transaction of a leader's snapshot.
+        let (_, milestones) = read_mark_unless_copied(fs, &self.dirs.log_dir)?;
+        let mut last = match milestones.snapshot_txn {
+            Some(txn) if txn.time_ms <= time_ms && self.has_snapshot_up_to(txn.zxid)? => {
+                Some(txn.zxid)
+            }
+            Some(_) | None => None,
+        };
         self.visit_logs(logs.drain(first..), |record| {
             if record.header.time_ms > time_ms {
                 return ControlFlow::Break(());
@@ -159,7 +231,7 @@ impl StoredHistory {
             ControlFlow::Break(())
         })?;
         let fs = &*self.dirs.fs;
-        let mut logs = names::list_logs(fs, &self.dirs.log_dir)?;
+        let mut logs = self.list_logs()?;
         let last_log = oldest_needed_log(fs, &logs, Zxid(i64::MAX));
         let mut newest = None;
         self.visit_logs(logs.drain(last_log..), |record| {
@@ -181,7 +253,7 @@ impl StoredHistory {
             return Ok(());
         };
         let fs = &*self.dirs.fs;
-        let mut logs = names::list_logs(fs, &self.dirs.log_dir)?;
+        let mut logs = self.list_logs()?;
         let first = oldest_needed_log(fs, &logs, base);
         self.visit_logs(logs.drain(first..), |record| {
             if record.header.zxid < base {
@@ -241,6 +313,18 @@ impl StoredHistory {
         self.replay(base, Vec::new(), into)
     }
 
+    /// The last transaction that counts as a restore point.
+    fn zxid_max(&self) -> Zxid {
+        self.as_copy()
+            .map_or(Zxid(i64::MAX), |copy| copy.committed_zxid)
+    }
+
+    fn list_logs(&self) -> Result<Vec<DataFile>, IoError> {
+        let mut logs = names::list_logs(&*self.dirs.fs, &self.dirs.log_dir)?;
+        logs.retain(|log| log.zxid <= self.zxid_max());
+        Ok(logs)
+    }
+
     fn visit_logs(
         &self,
         logs: impl Iterator<Item = DataFile>,
@@ -254,7 +338,7 @@ impl StoredHistory {
                 else {
                     continue;
                 };
-                if visit(&record).is_break() {
+                if record.header.zxid > self.zxid_max() || visit(&record).is_break() {
                     return Ok(());
                 }
             }

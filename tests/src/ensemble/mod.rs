@@ -183,6 +183,14 @@ impl EnsembleSettings {
         self
     }
 
+    /// Purges as the shipped server does. Otherwise the members keep all files.
+    #[must_use]
+    pub fn with_default_purge(mut self) -> Self {
+        self.lines
+            .retain(|(key, _)| key != "autopurge.purgeInterval");
+        self
+    }
+
     /// Adds a setting that Apache's server accepts only as `-D`.
     #[must_use]
     pub fn with_system_property(mut self, key: &str, value: &str) -> Self {

@@ -73,8 +73,8 @@ pub enum InjectedBug {
     CorruptFilesDeleted,
     /// A server deletes committed transactions that its leader lacks.
     CommittedFilesDeleted,
-    /// A start finds no header for a transaction that its snapshot contains.
-    SnapshotHeaderForgotten,
+    /// A leader's snapshot deletes the restore points of a member.
+    ReplacedFilesDeleted,
     /// An empty member does not look for a standalone server with data.
     StandaloneOverlooked,
     /// A leader answers syncs and handshakes without a quorum's confirmation.

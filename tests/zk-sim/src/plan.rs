@@ -113,6 +113,8 @@ pub(crate) struct DiskPlan {
     pub(crate) pre_alloc_bytes: u64,
     pub(crate) log_bytes_max: Option<NonZeroU64>,
     pub(crate) snapshots_kept: Option<NonZeroUsize>,
+    /// `autopurge.retainTime`.
+    pub(crate) retained_ms: Option<i64>,
     /// The largest part of the log that is read for a learner, in bytes.
     pub(crate) log_read_bytes_max: usize,
     /// The fixed part of each sync.
@@ -544,10 +546,13 @@ fn draw_quorum_groups(random: &mut Random, servers: usize, voters: usize) -> Vec
 impl DiskPlan {
     fn draw(random: &mut Random) -> Self {
         let log_bytes = random.log_uniform(1 << 10, 256 << 10);
+        // This has its own sequence, so the scripts' fixed seeds do not depend on it.
+        let retained_ms = Random::new(log_bytes).pick(&[None, None, Some(2_000), Some(20_000)]);
         Self {
             pre_alloc_bytes: random.pick(&[0, 4 << 10, 16 << 10]),
             log_bytes_max: NonZeroU64::new(log_bytes).filter(|_| random.chance(300)),
             snapshots_kept: NonZeroUsize::new(random.index(3) + 3).filter(|_| random.chance(500)),
+            retained_ms,
             log_read_bytes_max: random.pick(&[1 << 20, 1 << 20, 8 << 10]),
             sync_time_min: Duration::ZERO,
             sync_time: Duration::from_micros(random.log_uniform(50, 8_000)),

@@ -739,7 +739,8 @@ impl Simulation {
     }
 
     pub(crate) fn check_final_state(&mut self) {
-        for server in &self.servers {
+        for server in &mut self.servers {
+            server.check_restore_points(&mut self.ctx);
             let core = server.core().expect("it serves");
             self.ctx
                 .checker

@@ -1,4 +1,5 @@
 //! `zk files restore-points`: shows which earlier states the files of a server can rebuild.
+//! It prints one range for each replaced copy, and then the range of the server's own files.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -36,31 +37,51 @@ pub(crate) struct RestorePointsArgs {
 pub(crate) fn run(args: &RestorePointsArgs, out: Printer) -> Result {
     let log_dir = args.logs.as_ref().unwrap_or(&args.source);
     let history = StoredHistory::open(Arc::new(RealFileSystem), &args.source, log_dir);
-    let history = history.map_err(BackupError::from)?;
-    let Some([oldest, newest]) = history.restore_points().map_err(BackupError::from)? else {
+    let own = history.map_err(BackupError::from)?;
+    let mut histories = own.replaced_copies().map_err(BackupError::from)?;
+    histories.push(own);
+    let mut oldest_point = None;
+    for history in &histories {
+        if let Some([oldest, newest]) = history.restore_points().map_err(BackupError::from)? {
+            out.print(&describe_point("oldest", oldest, history))?;
+            out.print(&describe_point("newest", newest, history))?;
+            oldest_point.get_or_insert(oldest);
+        }
+    }
+    let Some(oldest_point) = oldest_point else {
         return Err(CliError::InvalidData(format!(
             "{} has no logged transaction after a snapshot, so it has no earlier state: try \
              another member",
             args.source.display()
         )));
     };
-    out.print(&describe_point("oldest", oldest))?;
-    out.print(&describe_point("newest", newest))?;
-    let Some(path) = &args.deleted else {
+    match &args.deleted {
+        Some(path) => print_deletions(&histories, path, oldest_point, out),
+        None => Ok(()),
+    }
+}
+
+fn print_deletions(
+    histories: &[StoredHistory],
+    path: &str,
+    oldest_point: RestorePoint,
+    out: Printer,
+) -> Result {
+    let mut has_found = false;
+    for history in histories {
+        for deletion in find_deletions(history, path).map_err(BackupError::from)? {
+            out.print(&deletion.describe(path, history))?;
+            has_found = true;
+        }
+    }
+    if has_found {
         return Ok(());
-    };
-    let deletions = find_deletions(&history, path).map_err(BackupError::from)?;
-    for deletion in &deletions {
-        out.print(&deletion.describe(path))?;
     }
-    if deletions.is_empty() {
-        return Err(CliError::InvalidData(format!(
-            "no transaction since {} has deleted {path} or a descendant: check the path, or use an \
-             older backup",
-            format_time(oldest.time_ms)
-        )));
-    }
-    Ok(())
+    Err(CliError::InvalidData(format!(
+        "no transaction in this member's files since {} has deleted {path} or a descendant: check \
+         the path, try another member, or use an older backup",
+        format_time(oldest_point.time_ms)
+    )))
 }
 
 /// Consecutive deletions of one session in the subtree, as `deleteall` sends them.
@@ -76,7 +97,7 @@ struct DeletionBatch {
 }
 
 impl DeletionBatch {
-    fn describe(&self, path: &str) -> TextOrJson {
+    fn describe(&self, path: &str, history: &StoredHistory) -> TextOrJson {
         let TxnHeader { zxid, session, .. } = self.header;
         let time = format_time(self.header.time_ms);
         let advice = match self.zxid_before {
@@ -88,8 +109,11 @@ impl DeletionBatch {
         } else {
             format!("descendants of {path}")
         };
+        let place = describe_copy(history);
         TextOrJson {
-            text: format!("session {session} deleted {what} at {time}, zxid {zxid}: {advice}"),
+            text: format!(
+                "session {session} deleted {what} at {time}, zxid {zxid}{place}: {advice}"
+            ),
             json: json!({
                 "deleted": path,
                 "only_descendants": !self.includes_top,
@@ -97,6 +121,7 @@ impl DeletionBatch {
                 "zxid": HexId(zxid.0),
                 "session": HexId(session.0),
                 "to_zxid": self.zxid_before.map(|zxid| HexId(zxid.0)),
+                "copy": copy_path(history),
             }),
         }
     }
@@ -190,12 +215,30 @@ fn deleted_paths(txn: &Txn) -> Vec<&str> {
     }
 }
 
-fn describe_point(name: &str, RestorePoint { zxid, time_ms }: RestorePoint) -> TextOrJson {
+fn describe_point(name: &str, point: RestorePoint, history: &StoredHistory) -> TextOrJson {
+    let RestorePoint { zxid, time_ms } = point;
     let time = format_time(time_ms);
     TextOrJson {
-        text: format!("{name} state: {time}, zxid {zxid}"),
-        json: json!({ "state": name, "time": time, "zxid": HexId(zxid.0) }),
+        text: format!(
+            "{name} state: {time}, zxid {zxid}{}",
+            describe_copy(history)
+        ),
+        json: json!({
+            "state": name,
+            "time": time,
+            "zxid": HexId(zxid.0),
+            "copy": copy_path(history),
+        }),
     }
+}
+
+/// Empty for the files of the named directory.
+fn describe_copy(history: &StoredHistory) -> String {
+    copy_path(history).map_or_else(String::new, |path| format!(", in {path}"))
+}
+
+fn copy_path(history: &StoredHistory) -> Option<String> {
+    Some(history.as_copy()?.path.display().to_string())
 }
 
 /// The format that `--to-time` reads.

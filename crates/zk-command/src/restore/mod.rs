@@ -11,7 +11,7 @@ use std::sync::Arc;
 use clap::{ArgGroup, Args};
 use jiff::Timestamp;
 use zk_proto::Zxid;
-use zk_startup::backup::{Backup, BackupError, ReplayEnd, RestoreTicket};
+use zk_startup::backup::{Backup, BackupError, ReplayEnd, RestoreTicket, find_history};
 use zk_storage::{RealFileSystem, StoredHistory};
 
 use crate::backup::{PendingFile, check_consistency, print_summary, with_spinner};
@@ -26,7 +26,8 @@ pub(crate) use subtree::load;
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("target").required(true)))]
 pub(crate) struct RestoreArgs {
-    /// A backup file, a dataDir or a quarantined copy
+    /// A backup file, a dataDir or a quarantined copy. With --to-zxid or --to-time, a dataDir
+    /// includes its replaced copies
     source: PathBuf,
     /// Replay the transaction logs of this dataLogDir on top of the source
     #[arg(long, value_name = "DIR")]
@@ -106,15 +107,20 @@ fn read_source(options: &GlobalOptions, args: &RestoreArgs) -> Result<(Backup, Z
         None => return usage_error("a replay needs logs: name a data directory, or add --logs"),
     };
     let history = StoredHistory::open(Arc::new(RealFileSystem), data_dir, log_dir);
-    let history = history.map_err(BackupError::from)?;
+    let mut history = history.map_err(BackupError::from)?;
+    let newest_zxid = history.newest_zxid().map_err(BackupError::from)?;
+    if file.is_none() {
+        history = find_history(history, end)?;
+    }
+    if let Some(copy) = history.as_copy() {
+        let notice = format_args!("reading the replaced copy {}", copy.path.display());
+        print_notice(options.json, notice);
+    }
     if args.to_time.is_some() {
         warn_if_time_goes_back(options, &history)?;
     }
     let backup = Backup::replay(&RealFileSystem, file, &history, end)?;
-    let newest_zxid = history
-        .newest_zxid()
-        .map_err(BackupError::from)?
-        .max(backup.zxid());
+    let newest_zxid = newest_zxid.max(backup.zxid());
     Ok((backup, newest_zxid))
 }
 

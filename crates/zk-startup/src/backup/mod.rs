@@ -2,6 +2,7 @@
 //!
 //! `zk restore` and the admin command `restore` share this module. It needs no running server.
 
+mod history_search;
 mod loader;
 mod summary;
 mod ticket;
@@ -20,6 +21,7 @@ use zk_storage::{
 };
 
 use crate::SnapshotViewSource;
+pub use history_search::find_history;
 use loader::BackupLoader;
 pub use summary::BackupSummary;
 pub use ticket::{
@@ -43,6 +45,17 @@ pub enum ReplayEnd {
     TimeMs(i64),
 }
 
+impl ReplayEnd {
+    /// The last transaction to replay. `None` if all transactions of `history` are too late.
+    fn zxid_in(self, history: &StoredHistory) -> Result<Option<Zxid>, IoError> {
+        match self {
+            Self::EndOfLogs => Ok(Some(Zxid(i64::MAX))),
+            Self::Zxid(zxid) => Ok(Some(zxid)),
+            Self::TimeMs(time_ms) => history.zxid_at(time_ms),
+        }
+    }
+}
+
 /// Why a backup cannot be read or restored.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -59,6 +72,13 @@ pub enum BackupError {
              of another member"
     )]
     EndTooLate(Zxid),
+    /// The member has missed the transactions between this zxid and a leader's snapshot, and the
+    /// requested end may be among them.
+    #[error(
+        "the requested point is in a gap of this member's history, which begins after zxid {0}: \
+         another member may have it; see `zk files restore-points`"
+    )]
+    EndInGap(Zxid),
     /// The logs do not continue the backup file with this zxid.
     #[error("the logs have no transaction after the backup's zxid {0}: use other logs, or none")]
     NoLaterTxns(Zxid),
@@ -112,11 +132,7 @@ impl Backup {
         history: &StoredHistory,
         end: ReplayEnd,
     ) -> Result<Self, BackupError> {
-        let zxid_max = match end {
-            ReplayEnd::EndOfLogs => Zxid(i64::MAX),
-            ReplayEnd::Zxid(zxid) => zxid,
-            ReplayEnd::TimeMs(time) => history.zxid_at(time)?.ok_or(BackupError::EndTooEarly)?,
-        };
+        let zxid_max = end.zxid_in(history)?.ok_or(BackupError::EndTooEarly)?;
         let mut loader = BackupLoader::new(end, zxid_max);
         let replayed = match file {
             Some(path) => history.read_logs(loader.read_file(fs, path)?, &mut loader),

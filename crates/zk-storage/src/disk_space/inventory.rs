@@ -5,14 +5,17 @@ use std::path::PathBuf;
 
 use zk_proto::Zxid;
 
-use super::policy::{DeletableFiles, SpaceNeed, SpaceUsage, choose_deletions};
-use super::volumes::Volumes;
+use super::policy::{CopyUsage, DeletableFiles, SpaceNeed, SpaceUsage, choose_deletions};
+use super::volumes::{VolumeBytes, Volumes};
 use crate::directories::DataDirectories;
 use crate::log::next_log::{next_log_path, remove_next_log};
 use crate::purge::ObsoleteFiles;
-use crate::quarantine::CopyId;
 use crate::space_reclaimer::{delete_purged_files, purged_files};
 use crate::{IoError, QuarantinedCopy, names};
+
+/// The directories and short files of a copy, and the rest of its last blocks. With a small tree,
+/// they take more space than its snapshot.
+const BLOCKS_PER_COPY: u64 = 8;
 
 /// The files of a server at one moment.
 #[derive(Debug)]
@@ -49,16 +52,11 @@ impl<'a> FileInventory<'a> {
             has_next_log: dirs.exists(&next_log_path(dirs))?,
             ..SpaceUsage::default()
         };
-        for copy in copies {
-            let QuarantinedCopy { number, kind, .. } = copy;
-            usage
-                .copies
-                .push((CopyId { number, kind }, sum(&copy.files)));
-        }
-        for (zxid, files) in history.snapshots_with_own_files() {
-            let bytes = volumes.sum(files.map(|file| (&*file.path, file.bytes)));
-            usage.snapshots.push((zxid, bytes));
-        }
+        usage.copies = copies
+            .iter()
+            .map(|copy| measure_copy(&volumes, copy))
+            .collect();
+        usage.snapshots = measure_snapshots(&volumes, &history);
         Ok(Self {
             dirs,
             volumes,
@@ -70,6 +68,7 @@ impl<'a> FileInventory<'a> {
     /// Deletes what [`choose_deletions`] returns for `need`. Returns the deleted paths.
     pub(crate) fn delete_for(mut self, need: SpaceNeed) -> Result<Vec<PathBuf>, IoError> {
         let (dirs, fs) = (self.dirs, &*self.dirs.fs);
+        let store = dirs.quarantine_store();
         let mut deleted = Vec::new();
         for deletion in choose_deletions(&self.usage, need) {
             match deletion {
@@ -79,12 +78,18 @@ impl<'a> FileInventory<'a> {
                     deleted.push(next_log_path(dirs));
                 }
                 DeletableFiles::Copy(id) => {
-                    let store = dirs.quarantine_store();
                     let copy = store.describe(id)?;
                     let path = copy.data_dir.display();
                     tracing::info!(%path, "removing an earlier quarantined copy");
+                    remove_files_of_copy(dirs, &ObsoleteFiles::of_copy(&copy), need)?;
                     store.remove(&copy)?;
                     deleted.push(copy.data_dir);
+                }
+                DeletableFiles::CopyBefore(id, oldest_kept) => {
+                    let mut files = ObsoleteFiles::of_copy(&store.describe(id)?);
+                    files.exclude_from(fs, oldest_kept);
+                    remove_files_of_copy(dirs, &files, need)?;
+                    deleted.extend(files.iter().map(|file| file.path.clone()));
                 }
                 DeletableFiles::HistoryBefore(oldest_kept) => {
                     if let Some(zxid) = oldest_kept {
@@ -102,4 +107,43 @@ impl<'a> FileInventory<'a> {
         }
         Ok(deleted)
     }
+}
+
+/// The snapshots with the logs that only they need, newest first.
+fn measure_snapshots(volumes: &Volumes, files: &ObsoleteFiles) -> Vec<(Zxid, VolumeBytes)> {
+    let snapshots = files.snapshots_with_own_files();
+    let measured = snapshots.map(|(zxid, files)| {
+        let lengths = files.map(|file| (&*file.path, file.bytes));
+        (zxid, volumes.sum(lengths))
+    });
+    measured.collect()
+}
+
+/// Uses only names and lengths, so a corrupt copy cannot prevent a deletion.
+fn measure_copy(volumes: &Volumes, copy: &QuarantinedCopy) -> CopyUsage {
+    let mut snapshots = measure_snapshots(volumes, &ObsoleteFiles::of_copy(copy));
+    if snapshots.is_empty() {
+        let logs = copy.files.iter().map(|(path, bytes)| (&**path, *bytes));
+        snapshots.push((Zxid::ZERO, volumes.sum(logs)));
+    }
+    if let Some((_, last_state)) = snapshots.first_mut() {
+        *last_state = *last_state + volumes.blocks(BLOCKS_PER_COPY);
+    }
+    CopyUsage {
+        id: copy.id(),
+        snapshots,
+    }
+}
+
+/// Leaves the space to the reclaimer, so that the log does not wait. On a full volume, the server's
+/// directory may have no room for more names, so the files are removed at once.
+fn remove_files_of_copy(
+    dirs: &DataDirectories,
+    files: &ObsoleteFiles,
+    need: SpaceNeed,
+) -> Result<(), IoError> {
+    files.remove_with(&*dirs.fs, |path| match need {
+        SpaceNeed::SpareShare | SpaceNeed::Purge(_) => dirs.remove_file_lazily(path),
+        _ => dirs.remove_file(path),
+    })
 }

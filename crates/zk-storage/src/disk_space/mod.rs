@@ -32,7 +32,7 @@ use crate::recover::remove_partial_snapshots;
 use crate::{IoError, IoOp, names};
 pub(crate) use inventory::FileInventory;
 use policy::SPARE_SHARE_DIVISOR;
-pub(crate) use policy::SpaceNeed;
+pub(crate) use policy::{SPARE_SNAPSHOTS_MAX, SpaceNeed};
 
 /// A volume is low on space if less than one part in this many would be free without spare files.
 const LOW_SPACE_DIVISOR: u64 = 5;
@@ -60,7 +60,7 @@ pub(crate) enum SpaceUser {
     OwnSnapshot,
     /// A snapshot of this history that is worth less than any existing file.
     OptionalSnapshot,
-    /// A leader's snapshot. Its quarantined copy will need only the newest snapshot.
+    /// A leader's snapshot. The history that it replaces can shrink to its newest snapshot.
     LeaderSnapshot,
 }
 

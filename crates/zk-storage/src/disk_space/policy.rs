@@ -4,12 +4,16 @@ use zk_proto::Zxid;
 
 use super::volumes::{VolumeBytes, VolumeRole};
 use crate::QuarantineKind;
+use crate::purge::RetentionStart;
 use crate::quarantine::CopyId;
 
 /// Spare files take at most one part in this many of the space that would be free without them.
 pub(super) const SPARE_SHARE_DIVISOR: u64 = 4;
 /// More snapshots than this would make each listing of the directories slow.
-const SPARE_SNAPSHOTS_MAX: usize = 2_000;
+pub(crate) const SPARE_SNAPSHOTS_MAX: usize = 2_000;
+/// The last state of this many replaced copies does not expire, because it may have writes whose
+/// loss nobody has detected.
+const LASTING_REPLACED_COPIES: usize = 2;
 
 /// The reason to delete files.
 #[derive(Debug, Clone, Copy)]
@@ -18,8 +22,8 @@ pub(crate) enum SpaceNeed {
     SpareShare,
     /// A write has found this volume full.
     FullVolume(VolumeRole),
-    /// The obsolete history has reached its age.
-    Purge,
+    /// The obsolete history, and the replaced copies before this snapshot, have reached their age.
+    Purge(RetentionStart),
     /// The server will make a quarantined copy of this kind.
     Copy(QuarantineKind),
     /// The server will quarantine corrupt files. They may be those of an unfinished repair.
@@ -34,32 +38,60 @@ pub(super) struct SpaceUsage {
     pub(super) purged: Option<VolumeBytes>,
     pub(super) has_next_log: bool,
     /// The quarantined copies, oldest first.
-    pub(super) copies: Vec<(CopyId, VolumeBytes)>,
+    pub(super) copies: Vec<CopyUsage>,
     /// The obsolete snapshots with the logs that only they need, newest first.
     pub(super) snapshots: Vec<(Zxid, VolumeBytes)>,
+}
+
+/// The space of one quarantined copy.
+#[derive(Debug)]
+pub(super) struct CopyUsage {
+    pub(super) id: CopyId,
+    /// The snapshots with the logs that only they need, newest first. The first entry is the *last
+    /// state*. It also has the copy's other files, and exists even if the copy has no snapshot.
+    pub(super) snapshots: Vec<(Zxid, VolumeBytes)>,
+}
+
+impl CopyUsage {
+    /// The deletion that leaves only the newest `kept` snapshots, unless these are all.
+    fn shrink_to(&self, kept: usize) -> Option<DeletableFiles> {
+        if kept >= self.snapshots.len() {
+            return None;
+        }
+        Some(match self.snapshots.iter().take(kept).next_back() {
+            Some(&(oldest_kept, _)) => DeletableFiles::CopyBefore(self.id, oldest_kept),
+            None => DeletableFiles::Copy(self.id),
+        })
+    }
 }
 
 impl SpaceUsage {
     /// The space that is free, or that the server can free.
     pub(super) fn available(&self) -> VolumeBytes {
-        let copies = self.spare_copies().map(|(_, bytes)| bytes);
-        let snapshots = self.snapshots.iter().map(|&(_, bytes)| bytes);
-        let deletable = copies.chain(snapshots).chain(self.purged);
+        let in_copies = self.spare_copies().flat_map(|(copy, _)| &copy.snapshots);
+        let snapshots = in_copies.chain(&self.snapshots).map(|&(_, bytes)| bytes);
+        let deletable = snapshots.chain(self.purged);
         deletable.fold(self.free, |sum, bytes| sum + bytes)
     }
 
-    /// The unprotected copies, newest first.
-    fn spare_copies(&self) -> impl Iterator<Item = (CopyId, VolumeBytes)> {
-        let copies = self.copies.iter().rev().copied();
-        copies.filter(|(copy, _)| !copy.kind.is_protected())
+    /// The unprotected copies, newest first, and whether the last state of each is *lasting*. Only
+    /// a lack of space removes such a state.
+    fn spare_copies(&self) -> impl Iterator<Item = (&CopyUsage, bool)> {
+        let mut replaced_count = 0;
+        let copies = self.copies.iter().rev();
+        copies
+            .filter(|copy| !copy.id.kind.is_protected())
+            .map(move |copy| {
+                let is_replaced = copy.id.kind == QuarantineKind::Replaced;
+                replaced_count += usize::from(is_replaced);
+                let is_lasting = !is_replaced || replaced_count <= LASTING_REPLACED_COPIES;
+                (copy, is_lasting)
+            })
     }
 
     fn copies_of(&self, kind: QuarantineKind) -> impl DoubleEndedIterator<Item = DeletableFiles> {
-        let copies = self
-            .copies
-            .iter()
-            .filter(move |(copy, _)| copy.kind == kind);
-        copies.map(|&(copy, _)| DeletableFiles::Copy(copy))
+        let copies = self.copies.iter().filter(move |copy| copy.id.kind == kind);
+        copies.map(|copy| DeletableFiles::Copy(copy.id))
     }
 }
 
@@ -71,6 +103,8 @@ pub(super) enum DeletableFiles {
     /// The zeros for the next log.
     NextLog,
     Copy(CopyId),
+    /// The files of a copy before this snapshot.
+    CopyBefore(CopyId, Zxid),
     /// The obsolete history before this snapshot, or all of it. Its files become purged files.
     HistoryBefore(Option<Zxid>),
 }
@@ -90,7 +124,7 @@ pub(super) fn choose_deletions(usage: &SpaceUsage, need: SpaceNeed) -> Vec<Delet
             deletions.push(DeletableFiles::PurgedFiles);
             deletions
         }
-        SpaceNeed::Purge => vec![DeletableFiles::HistoryBefore(None)],
+        SpaceNeed::Purge(start) => expired_files(usage, start),
         SpaceNeed::Copy(QuarantineKind::Committed) => Vec::new(),
         SpaceNeed::Copy(kind) => usage
             .copies_of(kind)
@@ -104,31 +138,75 @@ pub(super) fn choose_deletions(usage: &SpaceUsage, need: SpaceNeed) -> Vec<Delet
     }
 }
 
-/// Keeps the most valuable spare files that fit into `budget`. Copies come first, because they may
-/// have writes that no other file has. The newest history follows.
-fn spare_files_beyond(usage: &SpaceUsage, mut budget: VolumeBytes) -> Vec<DeletableFiles> {
-    let mut deletions = Vec::new();
-    for (copy, bytes) in usage.spare_copies() {
-        match budget.checked_sub(bytes) {
-            Some(rest) => budget = rest,
-            None => deletions.push(DeletableFiles::Copy(copy)),
-        }
+/// The obsolete history, and the snapshots of copies before `start`, oldest first.
+fn expired_files(usage: &SpaceUsage, start: RetentionStart) -> Vec<DeletableFiles> {
+    let mut deletions = vec![DeletableFiles::HistoryBefore(None)];
+    for (copy, is_lasting) in usage.spare_copies() {
+        let snapshots = copy.snapshots.iter();
+        let unexpired = snapshots.filter(|&&(zxid, _)| !start.is_after(copy.id, zxid));
+        deletions.extend(copy.shrink_to(unexpired.count().max(usize::from(is_lasting))));
     }
-    let mut oldest_kept = None;
-    for &(zxid, bytes) in usage.snapshots.iter().take(SPARE_SNAPSHOTS_MAX) {
-        let Some(rest) = budget.checked_sub(bytes) else {
-            break;
-        };
-        budget = rest;
-        oldest_kept = Some(zxid);
-    }
-    deletions.push(DeletableFiles::HistoryBefore(oldest_kept));
+    deletions.reverse();
     deletions
+}
+
+/// Keeps the most valuable spare files that fit into `bytes`, and returns the others, oldest first.
+///
+/// Lasting states come first, because they may have writes that no other file has. The history
+/// follows from its newest snapshot on, and continues through the replaced copies.
+fn spare_files_beyond(usage: &SpaceUsage, bytes: VolumeBytes) -> Vec<DeletableFiles> {
+    let mut budget = SpareBudget {
+        bytes,
+        snapshots: SPARE_SNAPSHOTS_MAX,
+    };
+    let mut copies = Vec::new();
+    for (copy, is_lasting) in usage.spare_copies() {
+        let lasting = copy.snapshots.iter().take(usize::from(is_lasting));
+        copies.push((copy, budget.take_while_they_fit(lasting).len()));
+    }
+    let kept = budget.take_while_they_fit(&usage.snapshots);
+    let mut has_room = kept.len() == usage.snapshots.len();
+    let mut deletions = vec![DeletableFiles::HistoryBefore(kept.last().copied())];
+    for (copy, mut kept_count) in copies {
+        if has_room && copy.id.kind == QuarantineKind::Replaced {
+            let rest = copy.snapshots.iter().skip(kept_count);
+            kept_count += budget.take_while_they_fit(rest).len();
+            has_room = kept_count == copy.snapshots.len();
+        }
+        deletions.extend(copy.shrink_to(kept_count));
+    }
+    deletions.reverse();
+    deletions
+}
+
+/// The space and the number of snapshots that are left for spare files.
+struct SpareBudget {
+    bytes: VolumeBytes,
+    snapshots: usize,
+}
+
+impl SpareBudget {
+    /// Counts snapshots against the budget until one does not fit. Returns the counted ones.
+    fn take_while_they_fit<'a>(
+        &mut self,
+        snapshots: impl IntoIterator<Item = &'a (Zxid, VolumeBytes)>,
+    ) -> Vec<Zxid> {
+        let mut taken = Vec::new();
+        for &(zxid, bytes) in snapshots.into_iter().take(self.snapshots) {
+            let Some(rest) = self.bytes.checked_sub(bytes) else {
+                break;
+            };
+            self.bytes = rest;
+            taken.push(zxid);
+        }
+        self.snapshots -= taken.len();
+        taken
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::DeletableFiles::{HistoryBefore, NextLog, PurgedFiles};
+    use super::DeletableFiles::{CopyBefore, HistoryBefore, NextLog, PurgedFiles};
     use super::QuarantineKind::{Committed, Corrupt, Replaced, Truncated};
     use super::SpaceNeed::{FullVolume, Purge, Repair, SpareShare};
     use super::*;
@@ -142,16 +220,98 @@ mod tests {
         }
     }
 
-    /// Each copy, and each of two snapshots, has 10 bytes.
+    /// Snapshots of 10 bytes each, from `count` down to 1.
+    fn snapshots(count: i64) -> Vec<(Zxid, VolumeBytes)> {
+        let bytes = VolumeBytes { data: 10, logs: 0 };
+        (1..=count).rev().map(|zxid| (Zxid(zxid), bytes)).collect()
+    }
+
+    /// Each copy has one snapshot, and the history has two obsolete ones.
     fn with_free(bytes: u64) -> SpaceUsage {
-        let on_data = |data| VolumeBytes { data, logs: 0 };
+        let copy = |number| CopyUsage {
+            id: copy_id(number),
+            snapshots: snapshots(1),
+        };
         SpaceUsage {
-            free: on_data(bytes),
-            copies: (0..6)
-                .map(|number| (copy_id(number), on_data(10)))
-                .collect(),
-            snapshots: vec![(Zxid(2), on_data(10)), (Zxid(1), on_data(10))],
+            free: VolumeBytes {
+                data: bytes,
+                logs: 0,
+            },
+            copies: (0..6).map(copy).collect(),
+            snapshots: snapshots(2),
             ..SpaceUsage::default()
+        }
+    }
+
+    const fn replaced(number: u32) -> CopyId {
+        CopyId {
+            number,
+            kind: Replaced,
+        }
+    }
+
+    /// The replaced copies 1 to 4, and the history, each have this many spare snapshots.
+    fn with_replaced_copies(free_bytes: u64, snapshot_count: i64) -> SpaceUsage {
+        let copy = |number| CopyUsage {
+            id: replaced(number),
+            snapshots: snapshots(snapshot_count),
+        };
+        SpaceUsage {
+            copies: (1..=4).map(copy).collect(),
+            snapshots: snapshots(snapshot_count),
+            ..with_free(free_bytes)
+        }
+    }
+
+    /// The number of snapshots that stay in the copies 1 to 4, and in the history.
+    fn count_kept(usage: &SpaceUsage, need: SpaceNeed) -> [i64; 5] {
+        let newest = usage.snapshots[0].0.0;
+        let mut kept = [newest; 5];
+        for deletion in choose_deletions(usage, need) {
+            let (number, oldest_kept) = match deletion {
+                DeletableFiles::Copy(id) => (id.number, None),
+                CopyBefore(id, zxid) => (id.number, Some(zxid)),
+                HistoryBefore(zxid) => (5, zxid),
+                PurgedFiles | NextLog => continue,
+            };
+            kept[number as usize - 1] = oldest_kept.map_or(0, |zxid| newest - zxid.0 + 1);
+        }
+        kept
+    }
+
+    #[test]
+    fn without_space_the_oldest_history_goes_first_and_two_last_states_go_last() {
+        // The spare files have 150 bytes.
+        for (free_bytes, expected) in [
+            (450, [3, 3, 3, 3, 3]),
+            (449, [2, 3, 3, 3, 3]),
+            (250, [0, 1, 3, 3, 3]),
+            (170, [0, 0, 2, 3, 3]),
+            (90, [0, 0, 1, 2, 3]),
+            (0, [0, 0, 1, 1, 1]),
+        ] {
+            let usage = with_replaced_copies(free_bytes, 3);
+            assert_eq!(count_kept(&usage, SpareShare), expected, "{free_bytes}");
+        }
+    }
+
+    #[test]
+    fn the_snapshots_of_copies_count_towards_the_limit() {
+        let usage = with_replaced_copies(u64::MAX, 900);
+        assert_eq!(count_kept(&usage, SpareShare), [0, 0, 200, 900, 900]);
+    }
+
+    #[test]
+    fn copies_expire_like_the_history_except_for_two_last_states() {
+        use RetentionStart::{InCopy, InHistory, Unknown};
+        for (start, expected) in [
+            (Unknown, [3, 3, 3, 3, 0]),
+            (InCopy(replaced(2), Zxid(2)), [0, 2, 3, 3, 0]),
+            (InCopy(replaced(4), Zxid(2)), [0, 0, 1, 2, 0]),
+            (InHistory(Zxid(1)), [0, 0, 1, 1, 0]),
+        ] {
+            let usage = with_replaced_copies(0, 3);
+            assert_eq!(count_kept(&usage, Purge(start)), expected, "{start:?}");
         }
     }
 
@@ -165,14 +325,18 @@ mod tests {
             (119, SpareShare, vec![before(2)]),
             (40, SpareShare, vec![history]),
             (0, SpareShare, vec![copy(0), history]),
-            (0, full, vec![copy(1), copy(0), history, PurgedFiles]),
+            (0, full, vec![copy(0), copy(1), history, PurgedFiles]),
             (
                 0,
                 FullVolume(VolumeRole::Logs),
                 vec![before(1), PurgedFiles],
             ),
-            (999, Purge, vec![history]),
-            (999, SpaceNeed::Copy(Replaced), vec![copy(0)]),
+            (
+                999,
+                Purge(RetentionStart::InHistory(Zxid(3))),
+                vec![history],
+            ),
+            (999, SpaceNeed::Copy(Replaced), vec![]),
             (0, SpaceNeed::Copy(Truncated), vec![]),
             (0, SpaceNeed::Copy(Committed), vec![]),
             (0, Repair { is_repeated: false }, vec![copy(3), copy(2)]),

@@ -50,6 +50,14 @@ impl Volumes {
         self.sum(self.iter().map(|(_, dir, space)| (dir, space.free_bytes)))
     }
 
+    /// The space that this many directories or short files take beside the snapshots.
+    pub(super) const fn blocks(&self, count: u64) -> VolumeBytes {
+        VolumeBytes {
+            data: self.data.1.block_bytes.saturating_mul(count),
+            logs: 0,
+        }
+    }
+
     /// Adds up the lengths of files, for each volume.
     pub(super) fn sum<'a>(&self, files: impl IntoIterator<Item = (&'a Path, u64)>) -> VolumeBytes {
         let mut sum = VolumeBytes::default();

@@ -57,6 +57,8 @@ pub struct DiskSpace {
     pub used_bytes: u64,
     /// The space that this process can still use. `u64::MAX` if the volume reports no size.
     pub free_bytes: u64,
+    /// The space that a directory or a short file takes.
+    pub block_bytes: u64,
 }
 
 /// A file system. Contents and names become durable only after a sync.

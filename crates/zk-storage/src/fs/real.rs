@@ -208,6 +208,7 @@ impl FileSystem for RealFileSystem {
                 0 => u64::MAX,
                 _ => volume.f_bavail.saturating_mul(volume.f_frsize),
             },
+            block_bytes: volume.f_frsize,
         })
     }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use zk_proto::{DecodeError, Reader, Record, Writer};
 
+use crate::disk_space::SPARE_SNAPSHOTS_MAX;
 use crate::names;
 
 /// Why a copy exists. Each kind has its own limit, so frequent copies never displace rare ones.
@@ -17,7 +18,8 @@ pub enum QuarantineKind {
     Corrupt = 2,
     /// A running server lost its files, and saved the state in its memory.
     Rescued = 3,
-    /// A leader's snapshot replaced the history, and nothing indicates a loss.
+    /// A leader's snapshot replaced the history, and nothing indicates a loss. The copy has
+    /// restore points, so it stays as long as other old snapshots and logs.
     Replaced = 4,
     /// A leader removed transactions that this server did not know as committed. The copy has one
     /// log with only these transactions.
@@ -49,7 +51,7 @@ impl QuarantineKind {
     #[must_use]
     pub const fn copies_max(self) -> usize {
         match self {
-            Self::Replaced => 2,
+            Self::Replaced => SPARE_SNAPSHOTS_MAX,
             Self::Corrupt | Self::Rescued => 3,
             Self::Committed | Self::Overwritten => 5,
             Self::Truncated => 10,

@@ -9,7 +9,6 @@ use zk_proto::Zxid;
 
 use super::{CopyId, QuarantineKind, QuarantineReason};
 use crate::error::IoContext;
-use crate::log::sequence::oldest_needed_log;
 use crate::{FileSystem, IoError, IoOp, atomic, names};
 
 const REASON_FILE: &str = "reason.txt";
@@ -39,6 +38,21 @@ pub struct QuarantinedCopy {
 }
 
 impl QuarantinedCopy {
+    pub(crate) const fn id(&self) -> CopyId {
+        CopyId {
+            number: self.number,
+            kind: self.kind,
+        }
+    }
+
+    /// The directories with the copy's snapshots and with its logs.
+    pub(crate) fn version_dirs(&self) -> (PathBuf, PathBuf) {
+        (
+            self.data_dir.join(names::VERSION_DIR),
+            self.data_log_dir.join(names::VERSION_DIR),
+        )
+    }
+
     /// The length of all snapshots and logs.
     #[must_use]
     pub fn bytes(&self) -> u64 {
@@ -51,6 +65,14 @@ impl QuarantineStore {
     #[must_use]
     pub fn new(fs: Arc<dyn FileSystem>, data_dir: &Path, data_log_dir: &Path) -> Self {
         let (snap_dir, log_dir) = names::version_dirs(&*fs, data_dir, data_log_dir);
+        Self::in_version_dirs(fs, snap_dir, log_dir)
+    }
+
+    pub(crate) fn in_version_dirs(
+        fs: Arc<dyn FileSystem>,
+        snap_dir: PathBuf,
+        log_dir: PathBuf,
+    ) -> Self {
         Self {
             fs,
             snap_dir,
@@ -127,19 +149,17 @@ impl QuarantineStore {
         Ok(id)
     }
 
-    /// Removes the files of a copy that a recovery from the snapshot `base` does not read. They
-    /// can be many, so [`SpaceReclaimer`](crate::SpaceReclaimer) frees their space later.
-    pub(crate) fn remove_files_before(&self, id: CopyId, base: Zxid) -> Result<(), IoError> {
-        let fs = &*self.fs;
-        let mut snapshots = names::list_snapshots(fs, &id.files_in(&self.snap_dir))?;
-        snapshots.retain(|snapshot| snapshot.zxid < base);
-        let mut logs = names::list_logs(fs, &id.files_in(&self.log_dir))?;
-        logs.truncate(oldest_needed_log(fs, &logs, base));
-        for (dir, files) in [(&self.snap_dir, snapshots), (&self.log_dir, logs)] {
-            for file in files {
-                let purged = dir.join(names::removed_file_name(&file.path));
-                fs.rename(&file.path, &purged)
-                    .context(IoOp::Remove, &file.path)?;
+    /// Adds `~` to the names of the snapshots after `base`, which recovery could not read. A copy
+    /// shrinks to its newest snapshot, so that snapshot must be intact.
+    pub(crate) fn hide_snapshots_after(&self, id: CopyId, base: Zxid) -> Result<(), IoError> {
+        let dir = id.files_in(&self.snap_dir);
+        for snapshot in names::list_snapshots(&*self.fs, &dir)? {
+            if snapshot.zxid > base {
+                let mut hidden = snapshot.path.clone();
+                hidden.as_mut_os_string().push("~");
+                let renamed = self.fs.rename(&snapshot.path, &hidden);
+                renamed.context(IoOp::Rename, &snapshot.path)?;
+                atomic::sync_dir(&*self.fs, &dir)?;
             }
         }
         Ok(())

@@ -317,7 +317,7 @@ fn replace_history(
     if let Some(id) = copy.filter(|id| id.kind == QuarantineKind::Replaced)
         && let Some(base) = dirs.recovery_files.snapshot()
     {
-        store.remove_files_before(id, base.zxid)?;
+        store.hide_snapshots_after(id, base.zxid)?;
     }
     Ok(copy.map(|id| store.describe(id)).transpose()?)
 }

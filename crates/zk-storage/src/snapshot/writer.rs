@@ -14,7 +14,7 @@ use crate::disk_space::{
     self, FileInventory, SpaceNeed, SpaceUser, is_out_of_space, retry_if_full,
 };
 use crate::error::IoContext;
-use crate::purge::find_snapshot_before;
+use crate::purge::RetentionStart;
 use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
 use crate::{
     File, FileSystem, IoError, IoOp, OpenMode, SnapshotError, VolumeReport, atomic, names,
@@ -204,7 +204,9 @@ impl SnapshotStore {
     /// removed files. [`SpaceReclaimer`](crate::SpaceReclaimer) frees their disk space later.
     ///
     /// At least `retain` snapshots stay. So do the files that rebuild every state since
-    /// `kept_since_ms`, in ms since 1970. The server can append to the log in the meantime.
+    /// `kept_since_ms`, in ms since 1970. Older [replaced](crate::QuarantineKind::Replaced) copies
+    /// expire too, except for the last state of the newest two. The server can append to the log in
+    /// the meantime.
     ///
     /// # Errors
     /// [`IoError`]. Every remaining snapshot still has its logs.
@@ -213,16 +215,17 @@ impl SnapshotStore {
         retain: NonZeroUsize,
         kept_since_ms: Option<i64>,
     ) -> Result<Vec<PathBuf>, IoError> {
-        let Some(mut kept_zxid) = self.verified_zxid else {
+        let Some(verified_zxid) = self.verified_zxid else {
             return Ok(Vec::new());
         };
-        let (dirs, fs) = (&self.dirs, &*self.dirs.fs);
-        let _deletions = dirs.space_deletions();
-        if let Some(time_ms) = kept_since_ms {
-            let base = find_snapshot_before(fs, &dirs.snap_dir, &dirs.log_dir, time_ms)?;
-            kept_zxid = kept_zxid.min(base);
-        }
-        FileInventory::list(dirs, Some((retain, kept_zxid)))?.delete_for(SpaceNeed::Purge)
+        let _deletions = self.dirs.space_deletions();
+        let start = match kept_since_ms {
+            Some(time_ms) => RetentionStart::find(&self.dirs, time_ms)?,
+            None => RetentionStart::InHistory(verified_zxid),
+        };
+        let kept_zxid = verified_zxid.min(start.zxid_in_history());
+        let inventory = FileInventory::list(&self.dirs, Some((retain, kept_zxid)))?;
+        inventory.delete_for(SpaceNeed::Purge(start))
     }
 
     /// Removes unprotected quarantined copies, and snapshots and logs before the

@@ -44,6 +44,7 @@ mod quarantine;
 mod repair;
 mod repeated_txns;
 mod replace;
+mod replaced_copies;
 mod restart;
 mod restore;
 mod round_trip;

@@ -132,13 +132,13 @@ fn an_ordinary_truncation_keeps_only_the_removed_transactions() {
 }
 
 #[test]
-fn an_ordinary_snapshot_keeps_only_the_files_that_a_start_reads() {
+fn an_ordinary_snapshot_keeps_all_logs_and_snapshots() {
     let disk = disk_with_three_epochs();
     let storage = StorageServer::start(&disk).into_storage();
     let copy = install(storage, EPOCH_5, &TestState::sample())
         .unwrap()
         .unwrap();
-    assert_eq!((copy.kind, copy.files.len()), (Replaced, 3));
+    assert_eq!((copy.kind, copy.files.len()), (Replaced, 7));
     assert_eq!(zxids_in_copy(&disk, &copy), THREE_EPOCH_ZXIDS);
     let empty = StorageServer::on_empty_disk().1.into_storage();
     assert_eq!(install(empty, EPOCH_5, &TestState::sample()).unwrap(), None);
@@ -167,7 +167,7 @@ fn no_copy_displaces_one_with_committed_transactions() {
         &lose_a_commit().unwrap_err().to_string(),
         "`zk files quarantine list`, remove one",
     );
-    assert_eq!(kinds(&disk), [&[Committed; 5][..], &[Replaced; 2]].concat());
+    assert_eq!(kinds(&disk), [&[Committed; 5][..], &[Replaced; 7]].concat());
     assert_eq!(recovered_zxids(&disk), [EPOCH_1 + 1]);
 }
 

@@ -16,30 +16,32 @@ use crate::common::{
 };
 use crate::quarantine::{commit_all, install, kinds};
 
-const RETAINED: NonZeroUsize = NonZeroUsize::new(3).unwrap();
-const DATA_BYTES: usize = 20_000;
-const HOUR_MS: i64 = 3_600_000;
+pub(crate) const RETAINED: NonZeroUsize = NonZeroUsize::new(3).unwrap();
+pub(crate) const DATA_BYTES: usize = 20_000;
+pub(crate) const HOUR_MS: i64 = 3_600_000;
 
-fn config() -> StorageConfig {
+pub(crate) fn config() -> StorageConfig {
     StorageConfig {
         retained_snapshots: Some(RETAINED),
         ..config_with_preallocation(0)
     }
 }
 
-fn start(disk: &MemoryFileSystem) -> StorageServer {
+pub(crate) fn start(disk: &MemoryFileSystem) -> StorageServer {
     StorageServer::start_with(disk, config()).unwrap()
 }
 
 /// A state of [`DATA_BYTES`].
-fn large_state() -> TestState {
+pub(crate) fn large_state() -> TestState {
     let mut state = TestState::sample();
     state.nodes[0].1 = vec![1; DATA_BYTES];
     state
 }
 
 /// Snapshots 0 to 9, with one log between each two. Transaction N is from hour N.
-fn server_with_ten_snapshots(config: StorageConfig) -> (MemoryFileSystem, StorageServer) {
+pub(crate) fn server_with_ten_snapshots(
+    config: StorageConfig,
+) -> (MemoryFileSystem, StorageServer) {
     let disk = MemoryFileSystem::new();
     let mut server = StorageServer::start_with(&disk, config).unwrap();
     server.state = large_state();
@@ -74,7 +76,7 @@ fn snapshots(disk: &MemoryFileSystem) -> Vec<i64> {
     stored_zxids(disk).1
 }
 
-fn stored_history(disk: &MemoryFileSystem) -> StoredHistory {
+pub(crate) fn stored_history(disk: &MemoryFileSystem) -> StoredHistory {
     let dir = config().data_dir;
     StoredHistory::open(Arc::new(disk.clone()), &dir, &dir).unwrap()
 }

@@ -97,6 +97,8 @@ pub enum CoveragePoint {
     StoppedWithoutIntactQuorum,
     /// A server stopped because a quorum served in an epoch that was older than its data.
     StoppedWithHigherEpoch,
+    /// A restore point from before a leader's snapshot was restored.
+    RestoredFromCopy,
     /// A leader lacked acknowledged writes. A learner quarantined them and raised the alert.
     WritesQuarantined,
     /// As `WritesQuarantined`, but the learner had no proof of the loss. It only lists the copy.

@@ -14,7 +14,7 @@
 //! | C10 | a failed leader is replaced in time, and no other one | [`crate::failovers`] |
 //! | C11 | a short stall costs no client and no tree; holders stop in time | [`crate::stalls`] |
 //! | C12 | clients see only what a quorum has on disk; it is never lost | `servers`, [`ledger`] |
-//! | C13 | servers destroy no data, and stop only if they must | `volume`, [`crate::incidents`] |
+//! | C13 | servers keep data and restore points, and stop only if they must | `volume` and others |
 //! | C14 | slow links and disks cost no election, no dial and no session | [`crate::slowness`] |
 //!
 //! The module [`recipes`] lists the checks of recipes.
@@ -117,9 +117,6 @@ pub(crate) struct InvariantChecker {
     leaders_by_epoch: BTreeMap<u32, ServerIndex>,
     /// Since when no fault is active. From then on, no session may end that its client keeps alive.
     pub(crate) fault_free_since: Option<SimTime>,
-    /// The snapshots with which a server has started after a loss of files, and whose last
-    /// transaction it no longer has. As a leader, it cannot offer a DIFF from there.
-    pub(crate) lost_headers: BTreeSet<Zxid>,
     /// Whether most servers may have lost their data. Servers may then stop and raise alerts.
     pub(crate) has_lost_majority: bool,
     /// Whether servers have files that no protocol survives. Any of them may then stop for any
@@ -163,7 +160,6 @@ impl InvariantChecker {
             flushed_zxids: vec![Zxid::ZERO; plan.server_count()],
             leaders_by_epoch: BTreeMap::new(),
             fault_free_since: None,
-            lost_headers: BTreeSet::new(),
             has_lost_majority: false,
             has_arbitrary_files: false,
             is_ledger_closed: false,

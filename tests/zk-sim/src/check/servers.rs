@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::quorum::{FromLeader, FromLearner};
-use zk_proto::{OpCode, SessionId, Zxid};
+use zk_proto::{OpCode, Reader, Record as _, SessionId, TxnHeader, Zxid};
 use zk_server_core::quorum::Membership;
 use zk_server_core::tree::RecoveredState;
 use zk_server_core::{
@@ -259,6 +259,16 @@ impl InvariantChecker {
     /// Whether any server has logged a transaction.
     pub(super) fn is_logged(&self, zxid: Zxid) -> bool {
         self.logged_txns.contains_key(&zxid)
+    }
+
+    /// The newest logged transaction from `first` on whose time is at most `time_ms`.
+    pub(crate) fn last_logged_until(&self, first: Zxid, time_ms: i64) -> Option<Zxid> {
+        let mut txns = self.logged_txns.range(first..);
+        let found = txns.rfind(|(_, txn)| {
+            let header = TxnHeader::decode(&mut Reader::new(&txn.record));
+            header.is_ok_and(|header| header.time_ms <= time_ms)
+        });
+        found.map(|(&zxid, _)| zxid)
     }
 
     /// The transactions after `back_to`, up to and including `last`. The first value is the

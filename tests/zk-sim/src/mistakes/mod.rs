@@ -210,6 +210,7 @@ impl Simulation {
             ctx.trace_server(server.index, || format!("mistake: files {action}"));
         }
         mistake.after.write_to(&server.disk);
+        server.restore_points.clear();
         let kinds = [FileKind::CONFIG, &[FileKind::MyId]].concat();
         if !mistake.after.has_same_files(&mistake.before, &kinds) {
             server.may_have_wrong_config = true;

@@ -86,6 +86,8 @@ pub(crate) struct SimStorage {
     last_zxid: Zxid,
     /// The newest snapshot that this incarnation has written or read.
     pub(crate) newest_snapshot: Zxid,
+    /// The server's wall clock at its last input, in ms since 1970.
+    pub(super) wall_ms: i64,
     injected_bug: Option<InjectedBug>,
     /// The storage for injected bugs.
     shadow_storage: ShadowStorage,
@@ -108,6 +110,7 @@ impl SimStorage {
             plan: plan.disk.clone(),
             last_zxid,
             newest_snapshot: Zxid::ZERO,
+            wall_ms: 0,
             injected_bug: plan.injected_bug,
             shadow_storage,
             is_reported_early: false,
@@ -285,6 +288,7 @@ impl SimStorage {
             self.newest_snapshot = read.snapshot_zxid;
             read.quarantine = report.quarantine.map(|copy| copy.kind);
             reloaded = Some(read);
+            self.tidy_directories();
         }
         Ok(DiskOutcome {
             input: finished.input,
@@ -365,12 +369,26 @@ impl SimStorage {
         let snapshots = self.snapshots.as_mut().expect("the history is in use");
         let file = write_snapshot(snapshots, source, &|| true)?;
         self.newest_snapshot = zxid;
-        if let Some(kept) = self.plan.snapshots_kept {
-            // After a failure, more files than needed stay on disk.
-            _ = snapshots.purge(kept, None).is_ok();
-            while matches!(self.space.reclaim_chunk(), Ok(ReclaimOutcome::FreedChunk)) {}
-        }
+        self.tidy_directories();
         Ok((zxid, file.bytes))
+    }
+
+    /// The time since which a purge keeps all states, in ms since 1970.
+    pub(super) fn kept_since_ms(&self) -> Option<i64> {
+        self.plan.retained_ms.map(|time_ms| self.wall_ms - time_ms)
+    }
+
+    /// Removes the files that are too old or take too much space. After a failure, more files than
+    /// needed stay on disk.
+    fn tidy_directories(&mut self) {
+        let Some(kept) = self.plan.snapshots_kept else {
+            return;
+        };
+        let kept_since_ms = self.kept_since_ms();
+        let snapshots = self.snapshots.as_mut().expect("the history is in use");
+        _ = snapshots.purge(kept, kept_since_ms).is_ok();
+        _ = snapshots.limit_spare_files().is_ok();
+        while matches!(self.space.reclaim_chunk(), Ok(ReclaimOutcome::FreedChunk)) {}
     }
 
     /// Whether the log thread is idle, and the flushed mark is not synced yet.

@@ -65,6 +65,7 @@ impl FileSystem for SyncSkippingDisk {
         let deleted_copies = match self.injected_bug {
             InjectedBug::CorruptFilesDeleted => ".corrupt/",
             InjectedBug::CommittedFilesDeleted => ".committed/",
+            InjectedBug::ReplacedFilesDeleted => ".replaced/",
             _ => return self.disk.rename(from, to),
         };
         if to.to_string_lossy().contains(deleted_copies) {

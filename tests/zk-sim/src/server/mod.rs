@@ -14,6 +14,7 @@ mod memory;
 mod process;
 mod quorum_port;
 mod recovery;
+mod restore_points;
 mod volume;
 
 use std::path::PathBuf;
@@ -43,6 +44,7 @@ pub(crate) use members::{CONFIG_DIR, CONFIG_FILE};
 use process::{RemotePeer, SimProcess};
 pub(crate) use recovery::RecoveredHistory;
 use recovery::SimStorageHost;
+use restore_points::ExpectedRestorePoints;
 pub(crate) use volume::VolumeState;
 
 /// The credentials of the super user.
@@ -66,6 +68,7 @@ pub(crate) struct SimServer {
     /// The server is shutting down. It starts again after this time.
     restart_after_shutdown: Option<Duration>,
     pub(crate) volume: VolumeState,
+    pub(crate) restore_points: ExpectedRestorePoints,
     /// Whether the operator has made a mistake with its configuration, which it may then refuse.
     pub(crate) may_have_wrong_config: bool,
     /// Why the server has stopped, if it waits for its operator.
@@ -95,6 +98,7 @@ impl SimServer {
             events_while_suspended: None,
             restart_after_shutdown: None,
             volume: VolumeState::default(),
+            restore_points: ExpectedRestorePoints::default(),
             may_have_wrong_config: false,
             stop_reason: None,
             process: None,
@@ -156,6 +160,7 @@ impl SimServer {
                 });
                 self.process = Some(process);
                 self.may_have_wrong_config = false;
+                self.check_restore_points(ctx);
                 self.check_volume_at_start(ctx, last);
                 self.finish_input_handling(ctx);
                 ctx.retry_stalled_arrivals();
@@ -166,7 +171,7 @@ impl SimServer {
 
     /// Runs the production start. Returns the process and the end of its recovered history.
     fn recover_process(
-        &self,
+        &mut self,
         ctx: &mut SimContext,
         now: InputTime,
     ) -> Result<(SimProcess, Zxid), StorageFailure> {
@@ -178,14 +183,7 @@ impl SimServer {
         let entropy = self.start_entropy(&ctx.plan);
         let directories = LockedDirectories::open(&config, file_system)?;
         let mut loaded = directories.load::<RecoveredHistory>(entropy)?;
-        if ctx.plan.injected_bug == Some(InjectedBug::SnapshotHeaderForgotten) {
-            loaded.state.last_txn = loaded.state.last_txn.filter(|_| loaded.report.txns > 0);
-        }
-        if !self.has_intact_volume() && loaded.report.snapshot_txn.is_none() {
-            ctx.checker
-                .lost_headers
-                .insert(loaded.observer.snapshot_zxid);
-        }
+        self.restore_points.on_started(loaded.report.committed_zxid);
         record_start_coverage(ctx, &loaded);
         let member = loaded.member.as_ref();
         let is_incomplete = member.is_some_and(|member| member.settings.history.is_incomplete);

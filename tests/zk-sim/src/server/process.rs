@@ -184,6 +184,12 @@ impl SimServer {
         let epochs = process.disk.epochs();
         let local = self.clock.now_without_bug(ctx.now);
         process.disk.record_committed(process.core.committed_zxid());
+        process.disk.wall_ms = local.wall_ms;
+        if ctx.plan.disk.snapshots_kept.is_some() {
+            let kept_since_ms = process.disk.kept_since_ms();
+            self.restore_points
+                .expire_until(kept_since_ms.unwrap_or(i64::MAX));
+        }
         let mut effects: Vec<_> = process.core.drain_effects().collect();
         for effect in &effects {
             if is_compared && let Effect::Append { zxid, record } = effect {
@@ -204,8 +210,8 @@ impl SimServer {
                 .check_after_input(ctx.now, self.index, core, epochs, &effects, local);
         }
         for effect in effects {
-            if let Effect::Quorum(QuorumEffect::ReceiveSnapshot { zxid, .. }) = &effect {
-                self.check_restore_points_kept(ctx, *zxid);
+            if let Effect::Quorum(QuorumEffect::ReceiveSnapshot { .. }) = &effect {
+                self.expect_restore_point(ctx);
             }
             if let Effect::Halt(reason) = &effect
                 && (matches!(reason, HaltReason::HistoryConflict(_))
@@ -805,6 +811,7 @@ impl SimServer {
             Ok((zxid, bytes)) => {
                 self.drop_view(ctx, view);
                 ctx.checker.record_coverage(CoveragePoint::SnapshotWritten);
+                self.expect_restore_point(ctx);
                 self.handle_input(ctx, Input::SnapshotWritten { zxid, bytes });
             }
             Err(failure) => self.on_storage_failure(ctx, &failure),

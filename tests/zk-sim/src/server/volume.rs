@@ -3,8 +3,6 @@
 //! - A server starts from corrupt files with everything that it had flushed, or it quarantines all
 //!   of them. It then serves no client until it has a leader's data.
 //! - A server never treats intact files as corrupt.
-//! - A server that has missed nothing keeps its logs, which are its restore points, unless its
-//!   leader has lost its own.
 //! - A server stops only on a wrong volume, or if most servers have lost their data. Only in that
 //!   case may it report that a leader lacks committed transactions.
 
@@ -116,6 +114,7 @@ impl SimServer {
         volume.set_capacity(None);
         self.volume = VolumeState::Unsynchronized;
         self.disk = volume;
+        self.restore_points.clear();
         self.write_my_id();
     }
 
@@ -189,20 +188,6 @@ impl SimServer {
         }
     }
 
-    /// Checks that a leader's snapshot of `zxid` does not replace logs that end at `zxid`.
-    pub(super) fn check_restore_points_kept(&self, ctx: &mut SimContext, zxid: Zxid) {
-        let has_missed_nothing = self.has_intact_volume() && self.flushed_zxid() == Some(zxid);
-        let is_log = |path: &PathBuf| file_kind(path) == "log";
-        if has_missed_nothing
-            && self.is_compared_with_ledger(ctx)
-            && !ctx.checker.lost_headers.contains(&zxid)
-            && data_files(&self.disk).iter().any(is_log)
-        {
-            let what = format!("gives up its restore points for a snapshot of its own {zxid}");
-            self.fail_volume_check(ctx, &what);
-        }
-    }
-
     /// Checks a history that a leader has truncated or replaced.
     pub(super) fn check_volume_after_reload(
         &mut self,
@@ -215,6 +200,7 @@ impl SimServer {
         if read.quarantine == Some(QuarantineKind::Replaced) && self.has_corrupt_volume() {
             self.volume = VolumeState::Unsynchronized;
         }
+        self.check_restore_points(ctx);
     }
 
     /// Checks that the server may serve, and notes when it has synchronized.

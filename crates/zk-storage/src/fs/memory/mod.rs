@@ -80,6 +80,7 @@ struct DiskState {
     /// The total length that all files may have.
     capacity: Option<u64>,
     failures: u64,
+    space_shortages: u64,
     is_powered_off: bool,
 }
 
@@ -299,6 +300,12 @@ impl MemoryFileSystem {
         self.lock_state().failures
     }
 
+    /// Grows whenever a call has found the disk full, or may have found it nearly full.
+    #[must_use]
+    pub fn space_shortage_count(&self) -> u64 {
+        self.lock_state().space_shortages
+    }
+
     /// Whether a call has turned the power off. Every call then fails until a crash is simulated.
     #[must_use]
     pub fn is_powered_off(&self) -> bool {
@@ -465,6 +472,8 @@ impl DiskState {
         let fault = chosen.or(by_chance);
         self.calls += 1;
         self.failures += u64::from(fault.is_some());
+        let is_short = fault == Some(DiskFault::NoSpace) || self.capacity.is_some();
+        self.space_shortages += u64::from(is_short);
         self.is_powered_off = fault == Some(DiskFault::PowerOff);
         Ok(fault)
     }
@@ -746,6 +755,7 @@ impl FileSystem for MemoryFileSystem {
             device: 0,
             used_bytes: disk.capacity.map_or(0, |capacity| capacity - free_bytes),
             free_bytes,
+            block_bytes: 1,
         })
     }
 
