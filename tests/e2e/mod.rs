@@ -29,6 +29,7 @@ mod rejoin;
 pub(crate) mod replay;
 mod restore_points;
 mod securing;
+mod small_disk;
 mod suspended_leader;
 mod tower;
 

@@ -34,8 +34,8 @@ use tracing::{debug, error, info, warn};
 use zk_proto::{TxnDigest, Zxid};
 use zk_server_core::{Input, QuorumInput, QuorumLink, SnapshotView};
 use zk_startup::{
-    DataError, ServerJob, ServerJobOutcome, ServerStorageHost, SnapshotViewSource, StorageHandles,
-    finish_job, write_snapshot, write_snapshot_if_room,
+    DataError, DiskBudget, ServerJob, ServerJobOutcome, ServerStorageHost, SnapshotViewSource,
+    StorageHandles, finish_job, write_snapshot, write_snapshot_if_room,
 };
 use zk_storage::{
     HistoryReader, IoError, JobOutcome, LogPreparer, MARK_SYNC_IDLE_DELAY, QuarantineKind,
@@ -172,6 +172,7 @@ impl StorageThread {
             space,
             preparer,
             quarantine,
+            budget,
         } = disk;
         let (to_final_state, final_state) = channel();
         let (to_snapshot_streams, snapshot_streams) = channel();
@@ -193,6 +194,7 @@ impl StorageThread {
             finishes_final_snapshot: Arc::clone(&finishes_final_snapshot),
             snapshots,
             config: config.storage.clone(),
+            budget,
             purged_at: None,
             stats: Arc::clone(stats),
             to_space: to_space.clone(),
@@ -699,6 +701,7 @@ enum SnapshotJob {
 struct SnapshotThread {
     snapshots: SnapshotStore,
     config: StorageConfig,
+    budget: DiskBudget,
     purged_at: Option<Instant>,
     /// See [`StorageThread::finish_final_snapshot`].
     finishes_final_snapshot: Arc<AtomicBool>,
@@ -791,6 +794,10 @@ impl SnapshotThread {
         match self.snapshots.limit_spare_files() {
             Ok(volumes) => report_disk_space(&volumes, &self.stats),
             Err(error) => warn!(%error, "cannot limit the disk space of old files"),
+        }
+        match self.budget.shortfall_bytes(&self.snapshots) {
+            Ok(bytes) => self.stats.disk_space.shortfall_bytes.store(bytes, Relaxed),
+            Err(error) => warn!(%error, "cannot measure the disks"),
         }
         send_space_job(&self.to_space, SpaceJob::Reclaim);
     }

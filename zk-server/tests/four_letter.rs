@@ -158,6 +158,7 @@ async fn mntr_has_all_series_of_apache() {
     assert!(more.remove("client_memory_disconnects") && more.remove("scheduler_turn_steps_max"));
     assert!(more.remove("autopurge_enabled") && more.remove("quorum_authentication_required"));
     assert!(more.remove("disk_space_available_bytes") && more.remove("disk_space_low"));
+    assert!(more.remove("disk_space_shortfall_bytes"));
     for name in ["committed_copies", "corrupt_copies", "bytes"] {
         assert!(more.remove(&*format!("quarantined_{name}")));
     }

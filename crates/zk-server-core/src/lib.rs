@@ -39,7 +39,9 @@ mod util;
 
 pub use audit::{AuditedChange, AuditedWrite};
 pub use auth::{ACL_ENTRIES_MAX, AUTH_BYTES_MAX};
-pub use config::{AuthConfig, CoreConfig, DigestAlgorithm, Limits, LocalSessions, ReaperConfig};
+pub use config::{
+    AuthConfig, CoreConfig, DigestAlgorithm, Limits, LocalSessions, ReaperConfig, SnapshotLogLimit,
+};
 pub use effect::{
     CloseReason, DisconnectCause, Effect, EpochUpdate, ExpiredSession, HaltReason,
     LearnerDropReason, LeaveReason, Limit, QuorumEffect, QuorumWarning, QuotaExceeded,

@@ -12,6 +12,7 @@
 
 pub mod backup;
 pub mod config;
+mod disk_budget;
 mod error;
 mod kerberos;
 #[cfg(feature = "manuals")]
@@ -24,6 +25,7 @@ mod storage;
 mod tree_recovery;
 
 pub use config::{Config, ConfigError};
+pub use disk_budget::DiskBudget;
 pub use error::DataError;
 pub use kerberos::restart_with_krb5_conf;
 #[cfg(feature = "manuals")]

@@ -26,7 +26,9 @@ use zk_storage::{
 use crate::backup::generate_cluster_id;
 use crate::config::{Config, Membership, MembershipFiles};
 use crate::tree_recovery::complete_state;
-use crate::{DataError, RecoveryObserver, ServerStorageHost, SnapshotViewSource, write_snapshot};
+use crate::{
+    DataError, DiskBudget, RecoveryObserver, ServerStorageHost, SnapshotViewSource, write_snapshot,
+};
 
 /// Minimum time for which a member without a leader waits before it serves reads (`QuorumPeer.run`,
 /// 3.9.5).
@@ -119,6 +121,8 @@ pub struct StorageHandles<O: RecoveryObserver> {
     pub preparer: LogPreparer,
     /// Lists the quarantined copies.
     pub quarantine: QuarantineStore,
+    /// The snapshots and logs for which the disks must have room.
+    pub budget: DiskBudget,
 }
 
 impl<'a> LockedDirectories<'a> {
@@ -194,12 +198,14 @@ impl<'a> LockedDirectories<'a> {
                 (Some(member), Some(epochs))
             }
         };
+        let log_disk_bytes = recovered.snapshots.log_disk_bytes();
+        let budget = DiskBudget::new(config, log_disk_bytes.map_err(RecoverError::from)?);
         Ok(LoadedServer {
             state,
             report: recovered.report,
             observer,
             member,
-            core_config: core_config(config, entropy),
+            core_config: core_config(config, budget, entropy),
             storage: StorageHandles {
                 worker: StorageWorker::new(host, recovered.log, epochs),
                 snapshots: recovered.snapshots,
@@ -207,6 +213,7 @@ impl<'a> LockedDirectories<'a> {
                 space: recovered.space,
                 preparer: recovered.preparer,
                 quarantine: recovered.quarantine,
+                budget,
             },
         })
     }
@@ -379,9 +386,10 @@ fn election_config(config: &Config, membership: &Membership) -> ElectionConfig {
     }
 }
 
-fn core_config(config: &Config, entropy: StartEntropy) -> CoreConfig {
+fn core_config(config: &Config, budget: DiskBudget, entropy: StartEntropy) -> CoreConfig {
     let mut core = CoreConfig {
         seed: entropy.core_seed,
+        snapshot_log_limit: budget.log_limit,
         session_id_key: entropy.session_id_key,
         session_passwords: config.effective_session_passwords(),
         ..config.core.clone()

@@ -36,6 +36,11 @@ impl RecoveryFiles {
         self.lock().snapshot.clone()
     }
 
+    /// The length of the snapshot, or 0.
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        self.lock().snapshot.as_ref().map_or(0, |file| file.bytes)
+    }
+
     /// Begins another history, which so far has only this snapshot.
     pub(crate) fn reset(&self, snapshot: Option<SnapshotFile>) {
         *self.lock() = FileList {

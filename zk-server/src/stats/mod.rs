@@ -122,6 +122,8 @@ pub(crate) struct DiskSpaceStats {
     /// The space that is free or that the server can free, on the volume that has less.
     pub(crate) available_bytes: AtomicU64,
     pub(crate) is_low: AtomicBool,
+    /// The space that the disks lack for the snapshots and logs that the settings allow.
+    pub(crate) shortfall_bytes: AtomicU64,
 }
 
 /// Statistics of the recovery at the start.

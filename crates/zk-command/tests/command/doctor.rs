@@ -23,7 +23,7 @@ async fn checks_that_cannot_run_are_named_and_do_not_change_the_exit_code() {
     let passed = text.lines().find(|line| line.starts_with("passed: leader"));
     assert!(!passed.unwrap().contains("durability"), "{text}");
     assert!(
-        text.ends_with("Problems: 0. Warnings: 1. Skipped checks: 23.\n"),
+        text.ends_with("Problems: 0. Warnings: 1. Skipped checks: 24.\n"),
         "{text}"
     );
 }

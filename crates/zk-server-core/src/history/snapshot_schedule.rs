@@ -15,8 +15,8 @@ use bytes::Bytes;
 use zk_proto::{OpCode, Reader, Record, Txn, TxnHeader};
 
 use super::voter_rank::VoterRank;
-use crate::CoreConfig;
 use crate::util::random::SplitMix64;
+use crate::{CoreConfig, SnapshotLogLimit};
 
 /// For snapshots up to this length, only the number of transactions counts.
 const SMALL_SNAPSHOT_BYTES: u64 = 1 << 20;
@@ -58,10 +58,9 @@ pub(crate) struct TreeSize {
 #[derive(Debug)]
 pub(crate) struct SnapshotSchedule {
     /// Half of this number to all of it must be in the log before a snapshot is due, unless the log
-    /// reaches `bytes_max`.
+    /// reaches `log_limit`.
     txns_min: u64,
-    /// The maximum length of the log.
-    bytes_max: Option<u64>,
+    log_limit: SnapshotLogLimit,
     random: SplitMix64,
     recovery_size: RecoverySize,
     thresholds: SnapshotThresholds,
@@ -85,7 +84,7 @@ impl SnapshotSchedule {
     pub(crate) fn new(config: &CoreConfig, recovery_size: RecoverySize) -> Self {
         let mut snapshots = Self {
             txns_min: config.snapshot_txns.max(2).into(),
-            bytes_max: config.snapshot_log_bytes.filter(|&bytes| bytes > 0),
+            log_limit: config.snapshot_log_limit,
             random: SplitMix64::new(config.seed),
             recovery_size,
             thresholds: SnapshotThresholds::default(),
@@ -107,8 +106,12 @@ impl SnapshotSchedule {
         self.thresholds = SnapshotThresholds {
             txns: self.random_threshold(self.txns_min),
             log_bytes_min,
-            log_bytes_max: self.bytes_max.map(|max| self.random_threshold(max)),
+            log_bytes_max: self.log_bytes_limit().map(|max| self.random_threshold(max)),
         };
+    }
+
+    fn log_bytes_limit(&self) -> Option<u64> {
+        self.log_limit.bytes(self.recovery_size.snapshot_bytes)
     }
 
     /// A random number between half of `max` and `max`.
@@ -133,7 +136,7 @@ impl SnapshotSchedule {
             Some(rank) if next_bytes > SMALL_SNAPSHOT_BYTES => {
                 // The voter waits for its slot from half of the maximum on. It stops waiting in the
                 // last quarter.
-                let limits = self.bytes_max.zip(self.thresholds.log_bytes_max);
+                let limits = self.log_bytes_limit().zip(self.thresholds.log_bytes_max);
                 let is_long = limits.is_some_and(|(max, _)| exceeds(max / 2));
                 let is_urgent = limits.is_some_and(|(max, random)| exceeds(random.midpoint(max)));
                 let is_waiting = is_outgrown || is_long;
@@ -260,7 +263,7 @@ mod tests {
         // In the second case, the limit on the log's length causes the snapshots.
         for bytes_max in [None, Some(1_400_000_000)] {
             let config = CoreConfig {
-                snapshot_log_bytes: bytes_max,
+                snapshot_log_limit: SnapshotLogLimit::Configured(bytes_max),
                 ..CoreConfig::default()
             };
             for voters in [2, 3, 5] {
@@ -329,7 +332,7 @@ mod tests {
         let config = CoreConfig {
             seed,
             snapshot_txns: 100,
-            snapshot_log_bytes: Some(100_000_000),
+            snapshot_log_limit: SnapshotLogLimit::Configured(Some(100_000_000)),
             ..CoreConfig::default()
         };
         let on_disk = RecoverySize {
@@ -390,6 +393,22 @@ mod tests {
         for seed in 0..50 {
             let txns = txns_until_due(&mut new_schedule(seed, 1 << 40), 10_000_000);
             assert!((6..=10).contains(&txns), "seed {seed}: {txns}");
+        }
+    }
+
+    #[test]
+    fn a_derived_limit_is_at_least_the_last_snapshot_and_at_most_the_default() {
+        const MIB: u64 = 1 << 20;
+        let config = CoreConfig {
+            snapshot_log_limit: SnapshotLogLimit::Derived(40 * MIB),
+            ..CoreConfig::default()
+        };
+        let mut snapshots = SnapshotSchedule::new(&config, RecoverySize::default());
+        for (snapshot_mib, limit_mib) in [(5, 40), (200, 200), (9_000, 4_096), (5, 40)] {
+            assert!(snapshots.begin_snapshot());
+            snapshots.on_written(snapshot_mib * MIB);
+            let log_mib = txns_until_due(&mut snapshots, 1 << 20);
+            assert!((limit_mib / 2..=limit_mib).contains(&log_mib), "{log_mib}");
         }
     }
 

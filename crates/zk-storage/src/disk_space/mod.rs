@@ -81,11 +81,11 @@ pub(crate) fn limit_spare_files(dirs: &DataDirectories) -> Result<Vec<VolumeRepo
     let kept = dirs.config.retained_snapshots.zip(verified_zxid(dirs));
     let inventory = FileInventory::list(dirs, kept)?;
     let (volumes, available) = (&inventory.volumes, inventory.usage.available());
-    let snapshot_bytes = dirs.recovery_files.snapshot().map_or(0, |file| file.bytes);
+    let snapshot_bytes = dirs.recovery_files.snapshot_bytes();
     // The server takes a snapshot when the log is as long as the last one.
     let needed = volumes.sum([&dirs.snap_dir, &dirs.log_dir].map(|dir| (&**dir, snapshot_bytes)));
     let reports = volumes.iter().map(|(volume, dir, space)| {
-        let size = space.used_bytes.saturating_add(space.free_bytes);
+        let size = space.size_bytes();
         VolumeReport {
             dir: dir.to_owned(),
             available_bytes: available.on(volume),
@@ -96,6 +96,28 @@ pub(crate) fn limit_spare_files(dirs: &DataDirectories) -> Result<Vec<VolumeRepo
     let deleted = inventory.delete_for(SpaceNeed::SpareShare)?;
     *deletions += u64::from(!deleted.is_empty());
     Ok(reports)
+}
+
+/// The size of the volume with the logs.
+pub(crate) fn log_disk_bytes(dirs: &DataDirectories) -> Result<u64, IoError> {
+    Ok(volumes::measure(dirs, &dirs.log_dir)?.size_bytes())
+}
+
+/// The bytes by which snapshots and logs of these lengths exceed the size of their volumes.
+pub(crate) fn shortfall_bytes(
+    dirs: &DataDirectories,
+    snapshot_bytes: u64,
+    log_bytes: u64,
+) -> Result<u64, IoError> {
+    let volumes = volumes::Volumes::measure(dirs)?;
+    let needed = volumes.sum([
+        (&*dirs.snap_dir, snapshot_bytes),
+        (&dirs.log_dir, log_bytes),
+    ]);
+    let shortfalls = volumes
+        .iter()
+        .map(|(volume, _, space)| needed.on(volume).saturating_sub(space.size_bytes()));
+    Ok(shortfalls.fold(0, u64::saturating_add))
 }
 
 /// Calls `write`, and calls it again as long as it finds a volume full and space can be freed
@@ -146,7 +168,7 @@ pub(crate) fn has_room_for_optional_snapshot(
     let free_bytes = volumes::measure(dirs, &dirs.snap_dir)?.free_bytes;
     let spare_bytes =
         free_bytes.saturating_sub(bytes + SMALL_FILES_BYTES_MAX) / SPARE_SHARE_DIVISOR;
-    let last_bytes = dirs.recovery_files.snapshot().map_or(0, |file| file.bytes);
+    let last_bytes = dirs.recovery_files.snapshot_bytes();
     Ok(spare_bytes > last_bytes)
 }
 

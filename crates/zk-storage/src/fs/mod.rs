@@ -61,6 +61,13 @@ pub struct DiskSpace {
     pub block_bytes: u64,
 }
 
+impl DiskSpace {
+    /// The size of the volume, without the part that this process may not use.
+    pub(crate) const fn size_bytes(self) -> u64 {
+        self.used_bytes.saturating_add(self.free_bytes)
+    }
+}
+
 /// A file system. Contents and names become durable only after a sync.
 ///
 /// No call is retried, and no error is remembered. The caller decides what an error means.

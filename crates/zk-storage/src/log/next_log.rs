@@ -22,8 +22,8 @@ use crate::{File, IoError, IoOp, OpenMode, atomic, names};
 const CHUNKS_MIN: u64 = 2;
 /// The file stops growing at this many chunks.
 const CHUNKS_MAX: u64 = 64;
-/// The file takes at most one part in this many of the free space.
-const FREE_SPACE_DIVISOR: u64 = 16;
+/// The file, or the padding of a log, takes at most one part in this many of the free space.
+pub(super) const FREE_SPACE_DIVISOR: u64 = 16;
 /// The bytes of one write call. Linux caches a longer write in longer pages, and each sync of the
 /// log would then examine such a page as a whole.
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];

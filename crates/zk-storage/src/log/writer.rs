@@ -7,7 +7,7 @@ use std::sync::Arc;
 use zk_proto::{LogHeader, Record, Zxid, encode_entry};
 
 use super::flushed_mark::{FlushedMark, MarkFile};
-use super::next_log::{ReadyLog, ZeroedFile};
+use super::next_log::{FREE_SPACE_DIVISOR, ReadyLog, ZeroedFile};
 use super::positions::LogPosition;
 use super::{BATCH_BYTES_MAX, is_successor};
 use crate::directories::DataDirectories;
@@ -390,7 +390,7 @@ impl LogWriter {
         let with_header =
             is_created.then(|| [&LogHeader::default().to_bytes()[..], &batch.entries].concat());
         let bytes = with_header.as_deref().unwrap_or(&batch.entries);
-        current.reserve(bytes.len() as u64, self.dirs.config.pre_alloc_bytes)?;
+        current.reserve(bytes.len() as u64, &self.dirs)?;
         let offset = current.end_offset;
         retry_if_full(&self.dirs, SpaceUser::Other, || {
             let written = current.file.write_all_at(bytes, offset);
@@ -595,11 +595,16 @@ impl CurrentFile {
 
     /// Allocates space for a batch of any size and for the entries after it. If the disk has too
     /// little space for that, the file grows only with each write.
-    fn reserve(&mut self, batch_bytes: u64, increment: u64) -> Result<(), IoError> {
+    fn reserve(&mut self, batch_bytes: u64, dirs: &DataDirectories) -> Result<(), IoError> {
         let needed = self.needed_bytes(batch_bytes);
-        if increment == 0 || needed <= self.allocated_bytes {
+        if dirs.config.pre_alloc_bytes == 0 || needed <= self.allocated_bytes {
             return Ok(());
         }
+        // On a small disk, a whole increment would take the space of the next snapshot. If the
+        // directory cannot be measured, the checks after the write report the cause.
+        let space = dirs.fs.disk_space(&dirs.log_dir);
+        let share = space.map_or(u64::MAX, |space| space.free_bytes / FREE_SPACE_DIVISOR);
+        let increment = dirs.config.pre_alloc_bytes.min(share).max(1);
         let allocated = needed.next_multiple_of(increment);
         match self.file.allocate(allocated) {
             // Snapshots need the remaining space as well.

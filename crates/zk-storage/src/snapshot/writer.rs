@@ -239,6 +239,28 @@ impl SnapshotStore {
         disk_space::limit_spare_files(&self.dirs)
     }
 
+    /// The length of the newest intact snapshot, or 0.
+    #[must_use]
+    pub fn newest_snapshot_bytes(&self) -> u64 {
+        self.dirs.recovery_files.snapshot_bytes()
+    }
+
+    /// The size of the disk with the logs. `u64::MAX` if it reports none.
+    ///
+    /// # Errors
+    /// [`IoError`].
+    pub fn log_disk_bytes(&self) -> Result<u64, IoError> {
+        disk_space::log_disk_bytes(&self.dirs)
+    }
+
+    /// The bytes by which snapshots and logs of these total lengths exceed the size of their disks.
+    ///
+    /// # Errors
+    /// [`IoError`].
+    pub fn shortfall_bytes(&self, snapshot_bytes: u64, log_bytes: u64) -> Result<u64, IoError> {
+        disk_space::shortfall_bytes(&self.dirs, snapshot_bytes, log_bytes)
+    }
+
     /// Length of all files in the snapshot directory and in the log directory, for the command
     /// `dirs`.
     ///

@@ -93,6 +93,10 @@ pub(in crate::metrics) const METRICS: &[Metric] = &[
         Some(u64::from(scrape.stats.disk_space.is_low.load(Relaxed)).into())
     })
     .help("1 if a disk of the server will soon be full"),
+    gauge("disk_space_shortfall_bytes", |scrape| {
+        Some((&scrape.stats.disk_space.shortfall_bytes).into())
+    })
+    .help("bytes that the disks lack for the files that the settings allow"),
     gauge("autopurge_enabled", |view| {
         Some(u64::from(view.server.config.storage.is_purge_enabled).into())
     })

@@ -96,6 +96,23 @@ pub(super) fn check_disk_space(examination: &EnsembleExamination, outcome: &mut 
     }
 }
 
+pub(super) fn check_disk_size(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
+    let shortfalls = outcome.read_all(&examination.survey, |server| {
+        server.metric::<u64>("disk_space_shortfall_bytes")
+    });
+    let advice = "A full disk stops the server. Enlarge the disk, remove snapSizeLimitInKb, or lower \
+                  autopurge.snapRetainCount.";
+    for (server, bytes) in shortfalls {
+        if bytes > 0 {
+            let found = format!(
+                "its disk is {} too small for the snapshots and logs that its settings allow",
+                HumanBytes(bytes)
+            );
+            outcome.add_at(server, Warning, &found, advice);
+        }
+    }
+}
+
 pub(super) fn check_file_system(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
     let kinds = outcome.read_all(&examination.survey, |server| {
         let data: String = server.setting("dataDirFileSystem")?;

@@ -56,6 +56,7 @@ pub(super) const CHECKS: &[DoctorCheck] = &[
     // What loses data?
     check("durability", data::check_durability, READ_SETTINGS),
     check("disk_space", data::check_disk_space, CHECK_MACHINE),
+    check("disk_size", data::check_disk_size, CHECK_MACHINE),
     check("file_system", data::check_file_system, CHECK_MACHINE),
     check("quarantine", data::check_quarantine, READ_LOG),
     check(

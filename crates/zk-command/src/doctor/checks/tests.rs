@@ -34,7 +34,7 @@ const EXTRA_MNTR: &str = "quorum_authentication_required=1 autopurge_enabled=1 \
     snap_count=0 connection_rejected=0 client_memory_disconnects=0 limit_exceeded_count=0 \
     unsuccessful_handshake=0 auth_failed_count=0 \
     data_dir_free_bytes=16 data_dir_total_bytes=100 log_dir_free_bytes=16 log_dir_total_bytes=100 \
-    quarantined_committed_copies=0 quarantined_corrupt_copies=0 \
+    disk_space_shortfall_bytes=0 quarantined_committed_copies=0 quarantined_corrupt_copies=0 \
     last_backup_timestamp_seconds=910000";
 
 /// The answers of a healthy ensemble. A later value replaces an earlier one.
@@ -185,6 +185,7 @@ mntr | log_dir_free_bytes=15 | Warning disk_space: zk3:1: the disk of dataLogDir
 mntr | log_dir_total_bytes=0 | Skipped disk_space: zk3:1
 mntr | disk_space_low=1 | Warning disk_space: zk3:1: the disk of dataDir is 84 % full:
 conf | dataLogDirFileSystem=memory | Problem file_system: zk3:1
+mntr | disk_space_shortfall_bytes=2048 | Warning disk_size: zk3:1: its disk is 2.00 KiB too small
 conf | dataDirFileSystem=overlay | Warning file_system: zk3:1
 mntr | quarantined_committed_copies=1 | Problem quarantine: zk3:1
 mntr | quarantined_corrupt_copies=1 | Warning quarantine: zk3:1

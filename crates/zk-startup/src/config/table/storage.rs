@@ -5,6 +5,7 @@ use crate::config::format::ValueFormat::{AtLeast, Bool, Interval, OneOf, YesNo};
 use crate::config::format::{ANY_INT, KILOBYTES, NON_NEGATIVE, SettingValue};
 use crate::config::key::KeySource::{Extension, File, Property, PropertyOrFlag};
 use crate::config::key::{ConfigKey, KeysWithoutEffect, ensemble_key, key};
+use zk_server_core::SnapshotLogLimit;
 
 pub(super) const KEYS: &[ConfigKey] = &[
     key("forceSync", Property, YesNo { default: true }).field(
@@ -19,8 +20,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("preAllocSize", Property, KILOBYTES).field(
         |c| Kilobytes(&mut c.storage.pre_alloc_bytes),
         "The server extends log files in increments of this many kilobytes, before it needs the \
-         space. A busy server also fills its next log file with up to 64 MiB of zeros, which \
-         makes syncs faster. 0 disables both.",
+         space. An increment is at most a sixteenth of the free space. A busy server also fills \
+         its next log file with up to 64 MiB of zeros, which makes syncs faster. 0 disables both.",
     ),
     key("txnLogSizeLimitInKb", Property, KILOBYTES).setter(
         Some("-1"),
@@ -42,10 +43,17 @@ pub(super) const KEYS: &[ConfigKey] = &[
          for one more transaction per two znodes. So the cost of snapshots per write stays \
          bounded as the tree grows. With such a tree, the voters of an ensemble take turns.",
     ),
-    key("snapSizeLimitInKb", Property, KILOBYTES).field(
-        |c| Kilobytes(&mut c.core.snapshot_log_bytes),
+    key("snapSizeLimitInKb", Property, KILOBYTES).setter(
+        None,
+        |c, v| {
+            let bytes = v.kilobytes_to_bytes().map(u64::from);
+            c.core.snapshot_log_limit = SnapshotLogLimit::Configured(bytes);
+        },
         "The server writes a snapshot in any case after a random number of kilobytes of \
-         transactions between half of this and all of it. With 0 or less there is no such limit.",
+         transactions between half of this and all of it. With 0 or less there is no such limit. \
+         Not set, it is 4194304 if the log's disk has 32 GiB or more at the start. On a smaller \
+         disk, the retained logs get half of the disk, so with three retained snapshots the limit \
+         is an eighth. That limit is never below the length of the last snapshot.",
     ),
     key("snapshot.trust.empty", Property, Bool).field(
         |c| Switch(&mut c.storage.trusts_empty_snapshot),
