@@ -9,8 +9,8 @@ use crate::log::flushed_mark::MarkFile;
 use crate::{
     EpochFiles, FileSystem, HistoryReader, IoError, LogError, LogPreparer, LogWriter, OpenError,
     QuarantineStore, RecoverError, RecoveryReport, RecoverySink, SnapshotInstall, SnapshotStore,
-    SpaceReclaimer, StorageConfig, TruncateError, disk_space, history_files, intent, later_release,
-    names, recover, repair, truncate,
+    SpaceReclaimer, StorageConfig, TruncateError, disk_space, format_versions, history_files,
+    intent, names, recover, repair, truncate,
 };
 
 /// The locked data directories, while no handle reads or writes in them.
@@ -51,7 +51,7 @@ impl Storage {
     /// [`OpenError`]. This created only directories and lock files.
     pub fn open(fs: Arc<dyn FileSystem>, config: StorageConfig) -> Result<Self, OpenError> {
         let dirs = DataDirectories::open(fs, config)?;
-        later_release::check_formats(&dirs)?;
+        format_versions::check_formats(&dirs)?;
         history_files::check_same_history(&dirs)?;
         names::warn_about_invalid_names(&*dirs.fs, &dirs.snap_dir)?;
         if dirs.log_dir != dirs.snap_dir {
