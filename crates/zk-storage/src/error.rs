@@ -122,13 +122,19 @@ pub enum OpenError {
     },
     /// A file is intact, but has a format that this release does not know.
     #[error(
-        "{} was written by a later release of zk-server, and is not corrupt: start that release, \
-         or restore a backup",
-        path.display()
+        "{} was written by {} release of zk-server, and is not corrupt: it has an unknown format \
+         of version {seen}, and this release writes version {expected}; start that release, or \
+         restore a backup",
+        path.display(),
+        if seen < expected { "an earlier" } else { "a later" }
     )]
-    LaterRelease {
+    UnknownFormat {
         /// The file.
         path: PathBuf,
+        /// The version of the file.
+        seen: i32,
+        /// The version that this release reads and writes.
+        expected: i32,
     },
     /// Another process uses the directory.
     #[error("{} is locked: another server uses this directory", path.display())]

@@ -13,8 +13,15 @@ use zk_proto::quorum::{ClusterId, EpochStart, HistoryStage, HistoryStatus, Histo
 
 use crate::directories::DataDirectories;
 use crate::error::IoContext;
+use crate::format_versions::FileFormat;
 use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
 use crate::{EpochError, IoError, IoOp, OpenError, atomic, names};
+
+pub(crate) const FORMAT: FileFormat = FileFormat {
+    file_name: names::CLUSTER_ID_FILE,
+    version: 1,
+    find_unknown_version,
+};
 
 /// Only this many bytes are read. A valid file is shorter.
 pub(crate) const TAG_FILE_BYTES_MAX: usize = 64 * (Lineage::ENTRIES_MAX + 1);
@@ -109,13 +116,15 @@ pub(crate) fn mark_complete(dirs: &DataDirectories) -> Result<(), IoError> {
     Ok(())
 }
 
-/// Whether the last line has the checksum of the others, although they are no tag.
-pub(crate) fn is_later_format(content: &[u8]) -> bool {
+/// The version of a file whose last line has the checksum of the others, although they are no tag.
+/// Each version after the first begins with the line `version N`.
+fn find_unknown_version(content: &[u8]) -> Option<i32> {
     let text = String::from_utf8_lossy(content);
-    let Some((lines, _checksum)) = text.trim_end().rsplit_once('\n') else {
-        return false;
-    };
-    append_checksum(&format!("{lines}\n")) == text && parse_tag(&text).is_none()
+    let (lines, _checksum) = text.trim_end().rsplit_once('\n')?;
+    let is_unknown = append_checksum(&format!("{lines}\n")) == text && parse_tag(&text).is_none();
+    let number = text.lines().next()?.strip_prefix("version ");
+    let version = number.and_then(|number| number.parse().ok());
+    is_unknown.then_some(version.unwrap_or(1))
 }
 
 fn format_tag(HistoryTag { id, stage, lineage }: &HistoryTag) -> String {
@@ -184,8 +193,25 @@ mod tests {
                 let mut corrupt = text.clone().into_bytes();
                 corrupt[bit / 8] ^= 1 << (bit % 8);
                 assert_eq!(parse_tag(&String::from_utf8_lossy(&corrupt)), None);
-                assert!(!is_later_format(&corrupt));
+                assert_eq!(find_unknown_version(&corrupt), None);
             }
+        }
+    }
+
+    #[test]
+    fn each_stage_matches_its_golden_file() {
+        for (name, stage) in [
+            ("proposed", HistoryStage::Proposed(3)),
+            ("unreplicated", HistoryStage::Unreplicated),
+            ("established", HistoryStage::Established),
+        ] {
+            let mut tag = HistoryTag::new(ClusterId(0xabc << 70), stage);
+            tag.lineage = tag.lineage.continued_by(EpochStart {
+                epoch: 26,
+                previous_zxid: Zxid(0x19_0000_000b),
+                nonce: 0x21,
+            });
+            FORMAT.assert_golden(name, format_tag(&tag).as_bytes());
         }
     }
 }

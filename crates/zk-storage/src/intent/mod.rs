@@ -2,7 +2,7 @@
 //! `dataDir/version-2` describes it.
 //!
 //! ```text
-//! intent = int "ZKIN", int 1, int kind, change, files snapshots, files logs,
+//! intent = int "ZKIN", int 2, int kind, change, files snapshots, files logs,
 //!          long Adler-32 of all bytes before
 //! change = truncation (kind 1) | installation (kind 2) | nothing (kind 3)
 //! files  = int n, (long zxid, long bytes)[n]
@@ -25,6 +25,7 @@ use zk_proto::{DecodeError, Reader, Record, Writer, Zxid};
 
 use crate::directories::DataDirectories;
 use crate::error::IoContext;
+use crate::format_versions::FileFormat;
 use crate::names::DataFile;
 use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
 use crate::{IoError, IoOp, OpenMode, RecoverError, atomic, names};
@@ -33,8 +34,14 @@ pub(crate) use installation::install_snapshot;
 pub(crate) use member_files::MemberFiles;
 pub(crate) use truncation::{LastKeptLog, Truncation};
 
+pub(crate) const FORMAT: FileFormat = FileFormat {
+    file_name: names::INTENT_FILE,
+    version: VERSION,
+    find_unknown_version,
+};
+
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKIN");
-const VERSION: i32 = 1;
+const VERSION: i32 = 2;
 const TRUNCATE_TAG: i32 = 1;
 const INSTALL_TAG: i32 = 2;
 const AWAIT_RESTORE_TAG: i32 = 3;
@@ -186,12 +193,13 @@ impl ChangeIntent {
     }
 }
 
-/// Whether the checksum matches, but the version or the kind of change is unknown.
-pub(crate) fn is_later_format(content: &[u8]) -> bool {
-    matches!(
-        ChangeIntent::decode(content),
-        Err(DecodeError::BadValue { .. })
-    )
+/// The version of a file whose checksum matches, but whose version or kind of change is unknown.
+fn find_unknown_version(content: &[u8]) -> Option<i32> {
+    let Err(DecodeError::BadValue { .. }) = ChangeIntent::decode(content) else {
+        return None;
+    };
+    let version = content.get(size_of_val(&MAGIC)..)?.first_chunk()?;
+    Some(i32::from_be_bytes(*version))
 }
 
 /// Completes a change that an earlier process began. After that, the history can be read.
@@ -306,7 +314,8 @@ fn remove_files<'a>(
 
 #[cfg(test)]
 mod tests {
-    use zk_proto::quorum::HistoryStatus;
+    use zk_proto::quorum::{ClusterId, EpochStart, HistoryStage, HistoryStatus, HistoryTag};
+    use zk_proto::{OpCode, SessionId, TxnHeader, Xid};
 
     use super::*;
     use crate::QuarantineKind;
@@ -322,6 +331,12 @@ mod tests {
         };
         let cut = Some((1234, Zxid(0x2_0000_0007)));
         let zxid = Zxid(0x2_0000_0001);
+        let mut tag = HistoryTag::new(ClusterId(0xabc << 70), HistoryStage::Established);
+        tag.lineage = tag.lineage.continued_by(EpochStart {
+            epoch: 2,
+            previous_zxid: Zxid(0x1_0000_000b),
+            nonce: 0x21,
+        });
         let changes = [
             truncate(None),
             truncate(Some(LastKeptLog {
@@ -341,7 +356,13 @@ mod tests {
             }),
             HistoryChange::Install(Installation {
                 zxid,
-                snapshot_txn: None,
+                snapshot_txn: Some(TxnHeader {
+                    session: SessionId(0x11),
+                    cxid: Xid(0x12),
+                    zxid,
+                    time_ms: 0x13,
+                    op: OpCode::SET_DATA,
+                }),
                 committed_zxid: Zxid(5),
                 copy: Some(CopyId {
                     number: 7,
@@ -352,7 +373,7 @@ mod tests {
                     current_epoch: Some(0),
                     history: HistoryStatus {
                         is_incomplete: true,
-                        ..HistoryStatus::default()
+                        tag: Some(tag),
                     },
                 },
             }),
@@ -370,6 +391,21 @@ mod tests {
     fn an_intent_is_read_back() {
         for intent in sample_intents() {
             assert_eq!(ChangeIntent::decode(&intent.encode()).unwrap(), intent);
+        }
+    }
+
+    #[test]
+    fn each_kind_of_change_matches_its_golden_file() {
+        let names = [
+            "truncation-without-log",
+            "truncation-of-whole-logs",
+            "truncation-within-log",
+            "installation-without-options",
+            "installation-with-options",
+            "restore",
+        ];
+        for (name, intent) in names.into_iter().zip(sample_intents()) {
+            FORMAT.assert_golden(name, &intent.encode());
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! file `flushed` = slot 0, slot 1                     2 × 512 bytes
-//! slot           = int "ZKFL", int 2, long sequence, long log, long offset, long zxid,
+//! slot           = int "ZKFL", int 3, long sequence, long log, long offset, long zxid,
 //!                  long inode, long born, long Adler-32 of the 56 bytes before,
 //!                  milestones, long Adler-32 of all bytes before, zeros
 //! log            = first zxid of the log's name; without a log, the zxid of the snapshot
@@ -29,12 +29,19 @@ use zk_proto::{Reader, Writer, Zxid};
 use super::milestones::HistoryMilestones;
 use crate::error::IoContext;
 use crate::file_identity::{is_file_at_path, read_file_id};
+use crate::format_versions::FileFormat;
 use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
 use crate::writable::open_writable;
 use crate::{File, FileId, FileSystem, IoError, IoOp, OpenMode, SECTOR_BYTES, atomic, names};
 
+pub(crate) const FORMAT: FileFormat = FileFormat {
+    file_name: names::FLUSHED_MARK_FILE,
+    version: VERSION,
+    find_unknown_version,
+};
+
 const MAGIC: i32 = i32::from_be_bytes(*b"ZKFL");
-const VERSION: i32 = 2;
+const VERSION: i32 = 3;
 const CHECKSUMMED_BYTES: usize = 56;
 const SLOT_COUNT: u64 = 2;
 const FILE_BYTES: usize = 2 * SECTOR_BYTES;
@@ -318,12 +325,12 @@ pub(crate) fn is_mark_corrupt(fs: &dyn FileSystem, dir: &Path) -> Result<bool, I
     Ok(newest.is_none() && is_written)
 }
 
-/// Whether a slot has a higher version. Its checksum or the other slot must confirm that, because a
-/// flipped bit also changes the version.
-pub(crate) fn is_later_format(content: &[u8]) -> bool {
-    let later_version = |slot: &[u8]| {
+/// The version of a slot, if it differs from ours. The slot's checksum or the other slot must
+/// confirm it, because a flipped bit also changes the version.
+fn find_unknown_version(content: &[u8]) -> Option<i32> {
+    let other_version = |slot: &[u8]| {
         let version = slot.strip_prefix(&MAGIC.to_be_bytes())?.first_chunk()?;
-        Some(i32::from_be_bytes(*version)).filter(|version| *version > VERSION)
+        Some(i32::from_be_bytes(*version)).filter(|&version| version > 0 && version != VERSION)
     };
     let has_right_checksum = |slot: &[u8]| {
         slot.split_at_checked(CHECKSUMMED_BYTES)
@@ -335,9 +342,9 @@ pub(crate) fn is_later_format(content: &[u8]) -> bool {
     let (first, second) = content.split_at(content.len().min(SECTOR_BYTES));
     [(first, second), (second, first)]
         .into_iter()
-        .any(|(slot, other)| {
-            later_version(slot).is_some_and(|version| {
-                has_right_checksum(slot) || later_version(other) == Some(version)
+        .find_map(|(slot, other)| {
+            other_version(slot).filter(|&version| {
+                has_right_checksum(slot) || other_version(other) == Some(version)
             })
         })
 }
@@ -436,6 +443,8 @@ impl MarkSlot {
 
 #[cfg(test)]
 mod tests {
+    use zk_proto::{OpCode, SessionId, TxnHeader, Xid};
+
     use super::*;
     use crate::memory::MemoryFileSystem;
 
@@ -450,6 +459,48 @@ mod tests {
             log: Zxid(1),
             offset: 16 + n.unsigned_abs(),
             zxid: Zxid(n),
+        }
+    }
+
+    #[test]
+    fn the_slots_match_their_golden_file() {
+        let stopped = MarkSlot {
+            sequence: 9,
+            mark: FlushedMark {
+                log: Zxid(0x2_0000_0001),
+                offset: 1234,
+                zxid: Zxid(0x2_0000_0007),
+            },
+            file: None,
+            milestones: HistoryMilestones {
+                committed_zxid: Zxid(0x2_0000_0006),
+                gapless_after: Zxid(0x1_0000_0002),
+                epoch_ends: vec![Zxid(0x1_0000_000b)],
+                snapshot_txn: None,
+            },
+        };
+        let running = MarkSlot {
+            sequence: 8,
+            mark: stopped.mark,
+            file: Some(FileId {
+                inode: 21,
+                created_ns: 22,
+            }),
+            milestones: HistoryMilestones {
+                snapshot_txn: Some(TxnHeader {
+                    session: SessionId(0x11),
+                    cxid: Xid(0x12),
+                    zxid: Zxid(0x1_0000_0009),
+                    time_ms: 0x13,
+                    op: OpCode::SET_DATA,
+                }),
+                ..stopped.milestones.clone()
+            },
+        };
+        let slots = [running.encode(), stopped.encode()];
+        FORMAT.assert_golden("flushed", &slots.concat());
+        for slot in slots {
+            assert_eq!(MarkSlot::decode(&slot).unwrap().encode(), slot);
         }
     }
 

@@ -186,8 +186,8 @@ proptest! {
         ]),
         start in prop::sample::select(vec![
             &b""[..], b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0", b"ZKSN\0\0\0\x02\0\0\0\0\0\0\0\0",
-            b"\x1f\x8b\x08\0", b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01", b"ZKFL\0\0\0\x01",
-            b"ZKIN\0\0\0\x01\0\0\0\x01",
+            b"\x1f\x8b\x08\0", b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01", b"ZKFL\0\0\0\x03",
+            b"ZKIN\0\0\0\x02\0\0\0\x01",
         ]),
         rest in prop::collection::vec(prop_oneof![Just(0), any::<u8>()], 0..2000),
     ) {
