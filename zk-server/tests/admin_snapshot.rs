@@ -317,6 +317,10 @@ async fn only_a_complete_download_is_a_backup_and_its_time_survives_a_restart() 
     assert_eq!(last_backup_seconds(&server).await, seconds);
     server.shutdown().await.unwrap();
 
+    let golden = include_str!("../../tests/golden/formats/flushed-3/lastBackup");
+    let written = std::fs::read_to_string(&file).unwrap();
+    assert_eq!(written.replace(&seconds.to_string(), "1767225600"), golden);
+
     std::fs::write(&file, "corrupt").unwrap();
     let server = start_server(dir.path(), enable_snapshots).await;
     assert_eq!(last_backup_seconds(&server).await, 0);

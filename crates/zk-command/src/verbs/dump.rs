@@ -236,4 +236,13 @@ mod tests {
         let json = serde_json::to_string(&line).unwrap();
         assert_eq!(serde_json::from_str::<DumpLine>(&json).unwrap(), line);
     }
+
+    #[test]
+    fn each_kind_of_line_matches_the_golden_file() {
+        let golden = include_str!("../../../../tests/golden/formats/dump.jsonl");
+        for text in golden.lines() {
+            let line = DumpLine::parse(text).unwrap().unwrap();
+            assert_eq!(serde_json::to_string(&line).unwrap(), text);
+        }
+    }
 }

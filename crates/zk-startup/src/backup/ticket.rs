@@ -214,4 +214,12 @@ mod tests {
         };
         assert!(mistyped.check(42, first, 100).is_err());
     }
+
+    #[test]
+    fn a_ticket_matches_its_golden_file() {
+        let golden = include_str!("../../../../tests/golden/formats/ticket.txt");
+        let ticket = RestoreTicket::new(ClusterId(0xabc << 70), 0x1a2b, 42);
+        assert_eq!(format!("{ticket}\n"), golden);
+        assert_eq!(golden.parse(), Ok(ticket));
+    }
 }

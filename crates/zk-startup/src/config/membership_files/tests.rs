@@ -38,6 +38,13 @@ impl ConfigDir {
         std::fs::read_to_string(self.path(suffix)).ok()
     }
 
+    /// These files have no version of their own, so a change must raise the version of `flushed`.
+    fn assert_golden(&self, suffix: &str) {
+        let formats = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/formats");
+        let golden = std::fs::read_to_string(format!("{formats}/flushed-3/zoo.cfg{suffix}"));
+        assert_eq!(self.read_text(suffix).unwrap(), golden.unwrap());
+    }
+
     fn load(&self) -> LoadedConfig {
         Config::load(&self.path(""), &[], &[]).unwrap()
     }
@@ -103,6 +110,14 @@ fn the_first_active_membership_moves_out_of_the_configuration_file() {
     // The backup still contains the original file, because the rewritten file has no members.
     home.membership_files();
     assert_eq!(home.read_text(".bak"), Some(before));
+}
+
+#[test]
+fn the_own_line_matches_its_golden_file() {
+    let home = ConfigDir::new(STATIC_CONFIG);
+    let without_own = parse_members("server.1=a:1:2\nserver.3=c:1:2", 0x1_0000_0006);
+    home.membership_files().save(&without_own, None).unwrap();
+    home.assert_golden(".own");
 }
 
 #[test]

@@ -91,6 +91,12 @@ fn the_members_move_into_a_file_that_has_become_writable_unless_one_is_proposed(
 }
 
 #[test]
+fn the_overlay_matches_its_golden_file() {
+    let proposed = three_servers(FIRST_VERSION + 6);
+    dir_with_overlay(&four_servers(), Some(&proposed)).assert_golden(".members");
+}
+
+#[test]
 fn an_incomplete_overlay_prevents_the_start() {
     let home = dir_with_overlay(&four_servers(), None);
     edit_file(&home, ".members", "[own]", "");
