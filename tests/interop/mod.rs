@@ -23,6 +23,7 @@ mod quarantine;
 pub(crate) mod recipes;
 mod reconfig;
 mod scenarios;
+mod second_migration;
 mod secure_clients;
 mod secure_quorum;
 mod state;

@@ -653,7 +653,8 @@ pub enum HaltReason {
         "no quorum has intact data of this server's history: {0}. This server's files are \
          unchanged. Check that each server has the right volume. To join servers that have a \
          leader, move this server's directory version-2 away. To continue with the data of one \
-         server or of a backup, stop all servers and run `zk restore`"
+         server or of a backup, stop all servers and run `zk restore`{advice}",
+        advice = suggest_old_cluster_id(*.0)
     )]
     HistoryConflict(HistoryConflict),
     /// The leader committed a transaction that is not the oldest one proposed.
@@ -670,6 +671,19 @@ pub enum HaltReason {
         /// The zxid of the proposal.
         zxid: Zxid,
     },
+}
+
+/// Apache's server leaves the file `clusterId` as it is, and a new disk has none. So a quorum with
+/// new disks chooses another id in the next migration.
+const fn suggest_old_cluster_id(conflict: HistoryConflict) -> &'static str {
+    match conflict {
+        HistoryConflict::OtherHistory { .. } => {
+            ". If the ensemble has gone back to Apache ZooKeeper, and other servers have got new \
+             disks since, this server's id is left from the earlier migration: remove only the \
+             file version-2/clusterId, in dataDir and in dataLogDir"
+        }
+        _ => "",
+    }
 }
 
 fn zxid_or_none(zxid: Option<Zxid>) -> String {
