@@ -109,9 +109,13 @@ impl TestNamespace {
 
     /// Waits until the first pod logs why its server does not start.
     pub(super) fn wait_for_refusal(&self, reason: &str) {
-        wait_until(reason, || {
-            let mut logs = self.command("kubectl", &format!("logs {}", self.first_pod()));
-            String::from_utf8_lossy(&logs.output().unwrap().stdout).contains(reason)
+        self.wait_for_log(&self.first_pod(), reason);
+    }
+
+    pub(super) fn wait_for_log(&self, pod: &str, text: &str) {
+        wait_until(text, || {
+            let mut logs = self.command("kubectl", &format!("logs {pod}"));
+            String::from_utf8_lossy(&logs.output().unwrap().stdout).contains(text)
         });
     }
 

@@ -45,6 +45,34 @@ fn copied_volumes_leave_the_original_alone_and_become_another_ensemble() {
     assert!(!config.contains(&original.name), "{config}");
 }
 
+#[test]
+fn the_copy_of_a_lone_member_starts_and_grows_beside_its_original() {
+    let original = &TestNamespace::create("zookeeper");
+    let copy = &TestNamespace::create("zookeeper");
+    // The reconfigs put the hosts of the original into the history too.
+    original.install("replicas=2");
+    copy.install("replicas=1,awaitRestore=true");
+    original.wait_for_members(&[1, 2]);
+    original.upgrade("replicas=1", &[1]);
+    original.zk("zookeeper-0", "create /kept");
+    copy_volume(original, copy, "zookeeper-0");
+    copy.wait_for_members(&[1]);
+    copy.upgrade("replicas=3", THREE);
+    original.upgrade("replicas=2", &[1, 2]);
+
+    for (namespace, other) in [(original, copy), (copy, original)] {
+        namespace.zk("zookeeper-0", &format!("create /{}", namespace.name));
+        namespace.zk("zookeeper-1", "sync /");
+        namespace.zk("zookeeper-1", "stat /kept");
+        let config = namespace.zk("zookeeper-1", "config");
+        assert!(!config.contains(&other.name), "{config}");
+    }
+    for (namespace, other) in [(original, copy), (copy, original)] {
+        let children = namespace.zk("zookeeper-0", "ls /");
+        assert!(!children.contains(&other.name), "{children}");
+    }
+}
+
 fn copy_volume(original: &TestNamespace, copy: &TestNamespace, pod: &str) {
     let exec = format!("exec {pod} -- true");
     wait_until("the pod of the copy runs", || copy.succeeds(&exec));

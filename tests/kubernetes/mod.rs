@@ -2,6 +2,7 @@
 //! a session. Only a migration may stop writes for more than 5 s.
 
 mod bitnami;
+mod changed_hosts;
 mod client;
 mod cluster;
 mod copied_volumes;

@@ -2,6 +2,8 @@
 //!
 //! A pod that does not answer may have data, and so may a PVC that no pod mounts.
 
+use std::slice;
+
 use zk_proto::quorum::{EnsembleConfig, Host};
 
 use super::names::{ChartNames, PodId, PodIds, list_ids};
@@ -71,6 +73,8 @@ pub(super) enum WaitReason {
     NoRestore,
     /// The volume stores this host for this member, and the chart gives it another host.
     HostMismatch(PodId, Host),
+    /// The same for the servers that this pod would join.
+    EnsembleHostMismatch(PodId, Host),
 }
 
 impl StartFacts {
@@ -149,14 +153,45 @@ pub(super) fn check_hosts(
     names: &ChartNames,
     memberships: &[EnsembleConfig],
 ) -> Result<(), WaitReason> {
+    match find_host_mismatch(names, memberships) {
+        Some((id, host)) => Err(WaitReason::HostMismatch(id, host)),
+        None => Ok(()),
+    }
+}
+
+/// A pod that joins stores the hosts of the ensemble. With a wrong host, it could never restart.
+pub(super) fn check_ensemble_hosts(
+    names: &ChartNames,
+    config: &EnsembleConfig,
+) -> Result<(), WaitReason> {
+    match find_host_mismatch(names, slice::from_ref(config)) {
+        Some((id, host)) => Err(WaitReason::EnsembleHostMismatch(id, host)),
+        None => Ok(()),
+    }
+}
+
+fn find_host_mismatch(names: &ChartNames, memberships: &[EnsembleConfig]) -> Option<(PodId, Host)> {
     for (id, server) in memberships.iter().flat_map(EnsembleConfig::servers) {
         let Some(id) = PodId::new(id.0) else { continue };
         let mut hosts = server.addresses().iter().map(|address| &address.host);
         if let Some(host) = hosts.find(|host| !names.is_host_of(id, host.as_str())) {
-            return Err(WaitReason::HostMismatch(id, host.clone()));
+            return Some((id, host.clone()));
         }
     }
-    Ok(())
+    None
+}
+
+/// Whether the memberships list no other server. The pod's server then connects to nobody, so it
+/// cannot reach another ensemble under any host.
+pub(super) fn is_lone_member(own_id: PodId, memberships: &[EnsembleConfig]) -> bool {
+    let mut servers = memberships.iter().flat_map(EnsembleConfig::servers);
+    servers.all(|(id, _)| PodId::new(id.0) == Some(own_id))
+}
+
+/// [`StartStep::Run`] allows a lone member to store the chart's host. If other pods have data, the
+/// volume may be a wrong one, and its server would lead beside their ensemble.
+pub(super) fn decide_host_change(facts: &StartFacts) -> StartStep {
+    facts.require_no_other_data(&[facts.own_id].into(), StartStep::Run)
 }
 
 /// Returns the next members, if they differ. Surplus servers leave. A wanted server joins once it
@@ -250,9 +285,16 @@ impl WaitReason {
             ),
             Self::HostMismatch(id, stored) => format!(
                 "the volume stores server.{id} as {stored}, but the chart names it {}, so the \
-                 server could join another ensemble; if the volume is a copy, follow \"Start from \
-                 copied volumes\" in docs/operators/kubernetes.md, and otherwise return to the \
-                 former namespace, name and clusterDomain",
+                 server could join another ensemble; in docs/operators/kubernetes.md, follow \
+                 \"Start from copied volumes\" if the volume is a copy, or \"Repair a changed \
+                 host\" after a reconfig; otherwise return to the former namespace, name and \
+                 clusterDomain",
+                names.host(*id)
+            ),
+            Self::EnsembleHostMismatch(id, stored) => format!(
+                "the ensemble has server.{id} as {stored}, but the chart names it {}; in \
+                 docs/operators/kubernetes.md, follow \"Correct the cluster domain\", or \"Repair \
+                 a changed host\" after a reconfig",
                 names.host(*id)
             ),
         }

@@ -121,6 +121,38 @@ impl PodFiles {
         Ok(memberships)
     }
 
+    /// The members of a reconfig that is not known to be committed.
+    pub(super) fn read_proposed_membership(&self) -> Result<Option<EnsembleConfig>> {
+        let path = self.proposal_path();
+        let members = read_if_exists(&path)?.map(|text| text.parse()).transpose();
+        members.with_context(|| format!("cannot parse {}", path.display()))
+    }
+
+    /// Replaces the `server.N` line in the files of a lone member. Each membership keeps its
+    /// version, so the reconfigs in the server's history do not undo the change.
+    pub(super) fn replace_server_lines(&self, own_line: &str) -> Result<()> {
+        // No later start could correct a line that it cannot read.
+        let parsed = own_line.parse::<EnsembleConfig>();
+        parsed.with_context(|| format!("cannot store {own_line}"))?;
+        let config = read_text(&self.config_path())?;
+        let dynamic = find_setting(&config, "dynamicConfigFile").map(PathBuf::from);
+        // The proposal comes first, so that the next start repeats an interrupted change.
+        let paths = [
+            Some(self.proposal_path()),
+            dynamic,
+            Some(self.config_path()),
+        ];
+        for path in paths.into_iter().flatten() {
+            let Some(text) = read_if_exists(&path)? else {
+                continue;
+            };
+            let replace = |line| if is_server_line(line) { own_line } else { line };
+            let lines: Vec<_> = text.lines().map(replace).collect();
+            replace_text(&path, &lines.join("\n"))?;
+        }
+        Ok(())
+    }
+
     /// Writes the first members. Only with `begins_history` may the server vote without data.
     pub(super) fn write_members(&self, lines: &[String], begins_history: bool) -> Result<()> {
         fs::create_dir_all(self.config_dir())?;
@@ -131,7 +163,7 @@ impl PodFiles {
             atomic::remove_if_exists(&RealFileSystem, &initialize)?;
         }
         atomic::sync_dir(&RealFileSystem, &self.data_dir)?;
-        self.write_config(&lines.join("\n"))
+        replace_text(&self.config_path(), &lines.join("\n"))
     }
 
     /// Replaces all settings by those of the chart, and keeps the members.
@@ -142,7 +174,7 @@ impl PodFiles {
             |line: &&str| is_server_line(line) || line.starts_with("dynamicConfigFile=");
         let members = config.lines().filter(is_about_members);
         let lines: Vec<_> = settings.lines().chain(members).collect();
-        self.write_config(&lines.join("\n"))?;
+        replace_text(&self.config_path(), &lines.join("\n"))?;
         let myid = format!("{id}\n");
         atomic::replace_file(&RealFileSystem, &self.data_dir, "myid", myid.as_bytes())?;
         Ok(())
@@ -152,11 +184,19 @@ impl PodFiles {
         self.data_dir.join("conf")
     }
 
-    fn write_config(&self, text: &str) -> Result<()> {
-        let (dir, text) = (self.config_dir(), format!("{text}\n"));
-        atomic::replace_file(&RealFileSystem, &dir, "zoo.cfg", text.as_bytes())?;
-        Ok(())
+    fn proposal_path(&self) -> PathBuf {
+        self.config_dir().join("zoo.cfg.dynamic.next")
     }
+}
+
+/// Writes `text` and a line end, atomically and durably.
+fn replace_text(path: &Path, text: &str) -> Result<()> {
+    let name = path.file_name().and_then(|name| name.to_str());
+    let (Some(dir), Some(name)) = (path.parent(), name) else {
+        bail!("{} is not the path of a file", path.display());
+    };
+    atomic::replace_file(&RealFileSystem, dir, name, format!("{text}\n").as_bytes())?;
+    Ok(())
 }
 
 fn is_server_line(line: &str) -> bool {
@@ -311,5 +351,26 @@ pub(super) mod tests {
         assert_eq!(config, format!("tickTime=2\n{pointer}"));
         assert_eq!(read_text(&files.data_dir.join("myid")).unwrap(), "1\n");
         assert_eq!(files.read_members().unwrap(), ids(&[1, 2]));
+    }
+
+    #[test]
+    fn a_lone_member_stores_its_host_in_each_file_and_keeps_the_versions() {
+        let (old, new) = ("server.1=zk-0.prod:1:2", "server.1=zk-0.test:1:2");
+        let (_root, files) = create_files("data/conf/zoo.cfg");
+        let dynamic = files.config_dir().join("zoo.cfg.dynamic.100000005");
+        let pointer = format!("dynamicConfigFile={}\n", dynamic.display());
+        for config in [format!("tickTime=1\n{old}\n"), pointer] {
+            fs::write(files.config_path(), &config).unwrap();
+            fs::write(&dynamic, old).unwrap();
+            fs::write(files.proposal_path(), format!("{old}\nversion=100000006")).unwrap();
+            files.replace_server_lines(new).unwrap();
+            files.replace_server_lines("server.1=a:b:1:2").unwrap_err();
+            let stored = read_text(&files.config_path()).unwrap();
+            assert_eq!(stored, config.replace(old, new));
+            let active = files.read_memberships().unwrap().pop();
+            assert_eq!(active, new.parse().ok());
+            let proposed = files.read_proposed_membership().unwrap();
+            assert_eq!(proposed, format!("{new}\nversion=100000006").parse().ok());
+        }
     }
 }

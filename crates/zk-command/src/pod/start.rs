@@ -43,9 +43,12 @@ impl ChartPod {
                 sleep(RETRY_INTERVAL).await;
             }
         }
-        while let Err(reason) = decisions::check_hosts(&self.names, &self.files.read_memberships()?)
+        while let Err(mismatch) =
+            decisions::check_hosts(&self.names, &self.files.read_memberships()?)
         {
-            log.print(&anyhow!(reason.explain(&self.names)));
+            if let Err(reason) = self.change_lone_host(&mismatch).await {
+                log.print(&reason);
+            }
             sleep(RETRY_INTERVAL).await;
         }
         self.files.prepare_start(self.id)?;
@@ -73,6 +76,27 @@ impl ChartPod {
         self.files.write_members(&lines, begins_history)
     }
 
+    /// Stores the chart's host if this pod is the only member. This precedes the server's start,
+    /// because other pods join as soon as the server serves.
+    async fn change_lone_host(&self, mismatch: &WaitReason) -> Result<()> {
+        let mut memberships = self.files.read_memberships()?;
+        memberships.extend(self.files.read_proposed_membership()?);
+        let is_lone = decisions::is_lone_member(self.id, &memberships);
+        ensure!(is_lone, mismatch.explain(&self.names));
+        let host = self.names.host(self.id);
+        if let StartStep::Wait(reason) = self.decide(decisions::decide_host_change).await? {
+            let reason = reason.explain(&self.names);
+            bail!("the volume is that of a single server with another host than {host}: {reason}");
+        }
+        let lines = self.names.server_lines(&[self.id].into());
+        self.files.replace_server_lines(&lines.concat())?;
+        print_notice(
+            self.options.json,
+            format_args!("changed the host of the only member to {host}"),
+        );
+        Ok(())
+    }
+
     async fn decide(&self, rule: fn(&StartFacts) -> StartStep) -> Result<StartStep> {
         let wanted = self.read_wanted().await?;
         ensure!(wanted.contains(&self.id), "the replicas exclude this pod");
@@ -97,7 +121,10 @@ impl ChartPod {
         let client = client.context("cannot connect to a server that serves")?;
         let config = read_membership(&client).await;
         close_session(client).await;
-        let members = list_members(&config?);
+        let config = config?;
+        decisions::check_ensemble_hosts(&self.names, &config)
+            .map_err(|reason| anyhow!(reason.explain(&self.names)))?;
+        let members = list_members(&config);
         ensure!(!members.is_empty(), "the other server has no members");
         Ok(members)
     }

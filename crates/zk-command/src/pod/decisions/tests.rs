@@ -55,6 +55,42 @@ fn each_stored_member_with_the_id_of_a_pod_needs_the_host_of_that_pod() {
 }
 
 #[test]
+fn a_member_is_lone_only_without_any_other_server() {
+    for (members, is_lone) in [
+        ("server.1=a:1:2", true),
+        ("server.2=b:1:2", false),
+        ("server.1=a:1:2\nserver.2=b:1:2", false),
+        ("server.1=a:1:2\nserver.101=b:1:2:observer", false),
+        ("server.1=a:1:2\nserver.201=b:1:2:observer", false),
+    ] {
+        let memberships = [members.parse().unwrap()];
+        assert_eq!(is_lone_member(id(1), &memberships), is_lone, "{members}");
+    }
+}
+
+#[test]
+fn a_lone_member_changes_its_host_only_if_no_other_data_may_exist() {
+    for (pods, pvcs, step) in [
+        ("*", &[][..], Run),
+        ("*ee", &[], Run),
+        ("*ss", &[], Wait(PodWithData(id(2)))),
+        ("*e-", &[], Wait(SilentPod(id(3)))),
+        ("*", &[2], Wait(UnusedPvc(id(2)))),
+    ] {
+        let facts = facts(Member, pods, pvcs);
+        assert_eq!(decide_host_change(&facts), step, "{pods}");
+    }
+}
+
+#[test]
+fn a_pod_joins_only_an_ensemble_with_the_hosts_of_the_chart() {
+    let check = |line: &str| check_ensemble_hosts(&names(), &line.parse().unwrap());
+    assert_eq!(check("server.1=zk-0.test:1:2"), Ok(()));
+    let mismatch = WaitReason::EnsembleHostMismatch(id(1), Host::parse("zk-0.prod").unwrap());
+    assert_eq!(check("server.1=zk-0.prod:1:2"), Err(mismatch));
+}
+
+#[test]
 fn case_and_a_trailing_dot_in_the_cluster_domain_do_not_count() {
     let names = ChartNames {
         domain: "Test.".to_owned(),

@@ -94,6 +94,22 @@ async fn a_pod_with_a_copied_volume_waits_and_names_both_hosts() {
     }
 }
 
+#[tokio::test]
+async fn a_copy_of_a_lone_member_that_has_proposed_another_member_keeps_its_host() {
+    let (root, files) = create_files("data/conf/zoo.cfg");
+    let own_line = "server.1=zk-0.prod:1:2";
+    fs::write(files.config_path(), own_line).unwrap();
+    let proposal = format!("{own_line}\nserver.2=zk-1.prod:1:2\nversion=100000005");
+    fs::write(root.path().join("data/conf/zoo.cfg.dynamic.next"), proposal).unwrap();
+    let pod = create_first_pod(files, &root.path().join("login"));
+
+    let memberships = pod.files.read_memberships().unwrap();
+    let mismatch = decisions::check_hosts(&pod.names, &memberships).unwrap_err();
+    let refusal = pod.change_lone_host(&mismatch).await.unwrap_err();
+    assert_eq!(refusal.to_string(), mismatch.explain(&pod.names));
+    assert_eq!(pod.files.read_memberships().unwrap(), memberships);
+}
+
 #[test]
 fn a_pod_accepts_the_members_that_it_has_written_and_volumes_without_members() {
     // These are the files of Bitnami's chart.
