@@ -568,8 +568,8 @@ fn describe_learner(server: Option<ServerId>) -> String {
 pub enum LearnerDropReason {
     /// A follower has not acknowledged a proposal in time.
     #[error(
-        "it has not acknowledged {zxid} within syncLimit ({timeout:?}); if its disk or its link is \
-         too slow for the writes, or to catch up after a snapshot, raise syncLimit"
+        "it has not acknowledged {zxid} within syncLimit ({timeout:?}); check whether its disk or \
+         its link is too slow for the writes"
     )]
     AckTimeout {
         /// The oldest proposal that it has not acknowledged.
@@ -579,8 +579,8 @@ pub enum LearnerDropReason {
     },
     /// A synchronized learner has been silent for `syncLimit` × `tickTime`.
     #[error(
-        "it has sent nothing within syncLimit ({0:?}); if it runs, and its link is too slow to \
-         catch up after a snapshot, raise syncLimit"
+        "it has sent nothing within syncLimit ({0:?}); check whether it runs, and whether its \
+         disk or its link is too slow for the writes"
     )]
     Silent(Duration),
     /// A learner has made no progress for (`initLimit` + `syncLimit`) × `tickTime`.

@@ -400,7 +400,8 @@ impl Leader {
                     self.close_link(ctx, link, LearnerDropReason::ProtocolViolation);
                     return;
                 }
-                // Learners acknowledge UPTODATE with counter 0, which is not a transaction.
+                // Counter 0 is not a transaction. Learners acknowledge UPTODATE with it, and our
+                // observers each flush before that.
                 if zxid.counter() != 0
                     && !learner.is_observer
                     && let Some(server) = learner.server

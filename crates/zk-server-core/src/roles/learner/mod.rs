@@ -9,9 +9,8 @@
 //! 1. *Connecting*: the learner connects to the leader, and sends its id and the newest epoch that
 //!    it accepted. The leader answers with LEADERINFO, which contains the leader's epoch.
 //! 2. *Syncing*: the learner receives the history that it lacks. The leader sends UPTODATE once a
-//!    quorum has this history.
-//! 3. *Serving*: the learner serves clients, and a follower acknowledges each proposal. Before this
-//!    phase, the leader expects no acknowledgement except that of NEWLEADER.
+//!    quorum has this history. A follower acknowledges NEWLEADER, and from then on each proposal.
+//! 3. *Serving*: the learner serves clients.
 //!
 //! The learner always writes to its disk before it acknowledges: first the transactions, then the
 //! epoch. Otherwise a crash could lose a transaction that the leader counted as acknowledged.

@@ -3,10 +3,11 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use zk_proto::quorum::{EnsembleConfig, FromLeader, FromLearner};
 use zk_proto::{Record as _, ServerId, Zxid};
 
+use super::MasterLink;
 use crate::history::unapplied_txn::UnappliedTxn;
 use crate::membership::MembershipEvent;
 use crate::replica::Replica;
@@ -224,10 +225,16 @@ impl PendingProposals {
         self.unacked.pop_front_if(|unacked| *unacked == zxid);
     }
 
-    /// Encodes the acknowledgements of all transactions up to `flushed`.
-    pub(super) fn encode_acks(&mut self, flushed: Zxid, out: &mut BytesMut) {
-        while let Some(zxid) = self.unacked.pop_front_if(|zxid| *zxid <= flushed) {
-            FromLearner::Ack { zxid }.encode(out);
+    /// Acknowledges the proposals that are on disk and not acknowledged yet.
+    pub(super) fn send_acks(&mut self, ctx: &mut RoleContext<'_>, uplink: &mut MasterLink) {
+        let flushed = ctx.member.flushed_zxid;
+        let acks = uplink.buffer.encode(|out| {
+            while let Some(zxid) = self.unacked.pop_front_if(|zxid| *zxid <= flushed) {
+                FromLearner::Ack { zxid }.encode(out);
+            }
+        });
+        if !acks.is_empty() {
+            uplink.send_encoded(ctx.replica, acks);
         }
     }
 

@@ -96,7 +96,6 @@ impl ServingPhase {
             revalidations: VecDeque::new(),
             observers: accepts_observers.then(|| ObserverMaster::new(ctx)),
         };
-        serving.on_flushed(ctx);
         let change = ctx.replica.leader_change;
         if change.is_some_and(|change| change.epoch == ctx.member.current_epoch) {
             serving.send_sync(ctx.replica, SessionId(0), PendingSync::EarlierWrites);
@@ -294,14 +293,7 @@ impl ServingPhase {
 
     /// Continues after more transactions were written to the disk: acknowledges proposals.
     pub(super) fn on_flushed(&mut self, ctx: &mut RoleContext<'_>) {
-        let (proposals, flushed) = (&mut self.proposals, ctx.member.flushed_zxid);
-        let acks = self
-            .uplink
-            .buffer
-            .encode(|out| proposals.encode_acks(flushed, out));
-        if !acks.is_empty() {
-            self.uplink.send_encoded(ctx.replica, acks);
-        }
+        self.proposals.send_acks(ctx, &mut self.uplink);
     }
 
     /// Closes the links of the observers. Returns the transactions that are logged and not applied.

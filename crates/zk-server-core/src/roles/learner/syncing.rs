@@ -65,6 +65,10 @@ enum SyncStage {
     WritingCurrentEpoch,
     /// Has acknowledged NEWLEADER, and waits for UPTODATE. The leader sends it once a quorum has
     /// acknowledged NEWLEADER.
+    ///
+    /// UPTODATE follows all writes that the leader has queued during the transfer. On a busy link,
+    /// these take longer than `syncLimit`, which already applies. So the learner sends an ACK after
+    /// each flush.
     Synced,
 }
 
@@ -337,14 +341,24 @@ impl SyncPhase {
         }
     }
 
-    /// Continues after more transactions were written to the disk: acknowledges NEWLEADER.
+    /// Continues after more transactions were written to the disk: acknowledges NEWLEADER, or the
+    /// transactions that follow it.
     pub(super) fn on_flushed(&mut self, ctx: &mut RoleContext<'_>) {
-        let SyncStage::FlushingLog { until } = self.stage else {
-            return;
-        };
-        if ctx.member.flushed_zxid < until {
-            return;
+        match self.stage {
+            SyncStage::FlushingLog { until } if until <= ctx.member.flushed_zxid => {
+                self.on_history_flushed(ctx);
+            }
+            // An observer repeats its acknowledgement of NEWLEADER, which only restarts the
+            // leader's timeout. Apache's observer master closes the link after any other zxid
+            // (`ObserverMaster.processAck`, 3.9.5).
+            SyncStage::Synced if self.role.is_observer => self.send_leader_ack(ctx),
+            SyncStage::Synced => self.proposals.send_acks(ctx, &mut self.uplink),
+            _ => {}
         }
+    }
+
+    /// Continues after all transactions before NEWLEADER were written to the disk.
+    fn on_history_flushed(&mut self, ctx: &mut RoleContext<'_>) {
         if self.epoch > ctx.member.current_epoch || ctx.member.history.is_incomplete {
             self.stage = SyncStage::WritingCurrentEpoch;
             ctx.member
@@ -356,6 +370,12 @@ impl SyncPhase {
 
     fn acknowledge_leader(&mut self, ctx: &mut RoleContext<'_>) {
         self.stage = SyncStage::Synced;
+        self.send_leader_ack(ctx);
+        self.proposals.send_acks(ctx, &mut self.uplink);
+    }
+
+    /// Sends an ACK with the first zxid of the epoch, which is not a transaction.
+    fn send_leader_ack(&mut self, ctx: &mut RoleContext<'_>) {
         let zxid = Zxid::of_epoch(self.epoch);
         self.uplink.send(ctx.replica, &FromLearner::Ack { zxid });
     }
@@ -394,8 +414,7 @@ impl SyncPhase {
     pub(super) fn begin_serving(mut self, ctx: &mut RoleContext<'_>) -> ServingPhase {
         ctx.replica.finish_replay();
         self.proposals.drop_txns_in_snapshot();
-        let zxid = Zxid::of_epoch(self.epoch);
-        self.uplink.send(ctx.replica, &FromLearner::Ack { zxid });
+        self.send_leader_ack(ctx);
         let Self {
             role,
             uplink,

@@ -19,6 +19,13 @@ impl CoreEnsemble {
         held.expect("the leader sends a snapshot")
     }
 
+    fn create_each_tick(&mut self, client: &mut EnsembleClient, name: &str, count: usize) {
+        for number in 0..count {
+            self.create(client, &format!("/{name}-{number}"));
+            self.run_for(TICK);
+        }
+    }
+
     /// Cuts the power of a follower, and connects a client to the leader. Returns the leader, the
     /// follower and the client.
     fn kill_follower(&mut self) -> (ServerId, ServerId, EnsembleClient) {
@@ -597,5 +604,72 @@ fn a_leader_that_drops_a_learner_names_the_server_and_the_setting() {
         assert_eq!(*server, leader);
         assert!(text.starts_with(&format!("closing the link to server {learner}: ")));
         assert!(text.contains(expected), "{text}");
+    }
+}
+
+/// Restarts a learner that then receives no UPTODATE, as if that packet waited behind a backlog on
+/// its link. A client writes for four times `syncLimit`. Server 1 votes, and server 4 observes.
+fn with_learner_before_uptodate(
+    learner: ServerId,
+    has_observer_masters: bool,
+) -> (CoreEnsemble, EnsembleClient) {
+    let mut ensemble = CoreEnsemble::with_settings(3, 1, |settings| {
+        settings.has_observer_masters = has_observer_masters;
+    });
+    let (_, mut client) = ensemble.connect_to_leader();
+    ensemble.faults.never_up_to_date = Some(learner);
+    ensemble.restart(learner);
+    ensemble.create_each_tick(&mut client, "backlog", 20);
+    assert!(!ensemble.core(learner).is_serving());
+    assert!(ensemble.has_node(learner, "/backlog-19"));
+    (ensemble, client)
+}
+
+/// The learner's id, and whether followers accept observers.
+const LATE_LEARNERS: [(ServerId, bool); 3] = [
+    (ServerId(1), false),
+    (ServerId(4), false),
+    (ServerId(4), true),
+];
+
+#[test]
+fn a_learner_that_logs_a_backlog_before_uptodate_keeps_its_link() {
+    for (learner, has_observer_masters) in LATE_LEARNERS {
+        let (mut ensemble, _) = with_learner_before_uptodate(learner, has_observer_masters);
+        assert_eq!(ensemble.warnings, [], "server {learner}");
+        let (link, packets) = (ensemble.link_of(learner), vec![FromLeader::UpToDate]);
+        ensemble.handle_quorum_input(learner, QuorumInput::FromLeader { link, packets });
+        ensemble.run_for(TICK);
+        assert!(ensemble.core(learner).is_serving());
+        ensemble.assert_converged();
+    }
+}
+
+#[test]
+fn a_learner_whose_log_hangs_before_uptodate_is_dropped_after_sync_limit() {
+    for (learner, has_observer_masters) in LATE_LEARNERS {
+        let (mut ensemble, mut client) =
+            with_learner_before_uptodate(learner, has_observer_masters);
+        ensemble.faults.hanging_log = Some(learner);
+        ensemble.create_each_tick(&mut client, "unlogged", 3);
+        assert_eq!(ensemble.warnings, [], "server {learner}");
+        ensemble.create_each_tick(&mut client, "late", 3);
+        let text = format!("{}", ensemble.warnings[0].1);
+        assert!(text.starts_with(&format!("closing the link to server {learner}: ")));
+        assert!(text.contains("within syncLimit"), "{text}");
+    }
+}
+
+#[test]
+fn an_acknowledgement_before_uptodate_counts_only_for_a_voters_flushed_proposal() {
+    for (learner, has_observer_masters) in LATE_LEARNERS {
+        let (mut ensemble, mut client) =
+            with_learner_before_uptodate(learner, has_observer_masters);
+        let leader = ensemble.leader();
+        ensemble.send_with_slow_disks(&mut client, create_request("/a"));
+        ensemble.flush_and_deliver([leader]);
+        assert!(!ensemble.has_node(leader, "/a"));
+        ensemble.flush_and_deliver([learner]);
+        assert_eq!(ensemble.has_node(leader, "/a"), learner == ServerId(1));
     }
 }
