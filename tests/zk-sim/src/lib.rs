@@ -44,7 +44,7 @@ pub use failovers::check_failovers;
 pub use faults::{FaultKind, FaultKinds};
 pub use injected::InjectedBug;
 pub use simulation::{SimulationOptions, SimulationReport, run};
-pub use slowness::{check_one_thin_link, check_slow_disks, check_slow_ensemble};
+pub use slowness::{check_busy_link, check_one_thin_link, check_slow_disks, check_slow_ensemble};
 pub use stalls::check_stalls;
 pub use targeted_faults::{TargetedCase, TargetedOutcome, run_targeted_faults};
 pub use trace::TraceLevel;

@@ -72,6 +72,7 @@ pub(crate) struct SimulationPlan {
     /// With the default, the random requests would never fill the write window.
     pub(crate) write_window_bytes_min: usize,
     pub(crate) recent_txns: usize,
+    pub(crate) force_snapshot_sync: bool,
     pub(crate) snapshot_txns: u32,
     pub(crate) digest: bool,
     pub(crate) close_session_paths: bool,
@@ -266,6 +267,7 @@ impl SimulationPlan {
             txn_bytes_max: random.chance(100).then_some(200),
             memory_plans: Vec::new(),
             write_window_bytes_min: CoreConfig::default().write_window_bytes_min,
+            force_snapshot_sync: false,
             recent_txns: if random.chance(300) {
                 random.index(3)
             } else {

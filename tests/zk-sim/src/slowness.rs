@@ -15,6 +15,7 @@ use crate::client::workload::create_persistent;
 use crate::failovers::{LeaderFailure, RECOVERY_TIME, draw_plan};
 use crate::incidents::StageResult;
 use crate::net::ConnPurpose;
+use crate::plan::SimulationPlan;
 use crate::random::Random;
 use crate::simulation::Simulation;
 
@@ -75,6 +76,19 @@ pub fn check_one_thin_link(seed: u64) -> Result<(), Violation> {
     simulation.check_full_recovery()
 }
 
+/// Runs an ensemble in which a learner needs a snapshot, while the writes use 60 % of its link.
+///
+/// # Errors
+/// The first violation of a check.
+pub fn check_busy_link(seed: u64) -> Result<(), Violation> {
+    let round_trip = Duration::from_millis(80);
+    let mut plan = draw_slow_plan(seed, round_trip, Duration::ZERO);
+    plan.force_snapshot_sync = true;
+    let mut simulation = Simulation::start_distant(plan, round_trip)?;
+    simulation.join_under_writes()?;
+    simulation.check_full_recovery()
+}
+
 /// Runs an ensemble whose disks become slow, and fast again.
 ///
 /// # Errors
@@ -98,23 +112,32 @@ pub fn check_slow_disks(seed: u64) -> Result<(), Violation> {
     simulation.check_full_recovery()
 }
 
+/// A plan for servers with TLS and SASL.
+fn draw_slow_plan(seed: u64, round_trip: Duration, sync_time: Duration) -> SimulationPlan {
+    let mut plan = draw_plan(seed, None);
+    plan.clients = 16;
+    plan.workload.session_timeout_ticks = (5, 5);
+    plan.disconnect_timeouts = false;
+    plan.observer_masters = !round_trip.is_zero() && seed.is_multiple_of(2);
+    plan.drift_ppm = 100;
+    plan.turn_steps = CoreConfig::default().turn_steps;
+    plan.txn_bytes_max = None;
+    plan.disk.sync_time_min = sync_time;
+    plan.disk.log_read_bytes_max = usize::MAX;
+    plan.net.handshake_time = round_trip * 11 / 2;
+    plan.net.dial_timeout = plan.tick * plan.sync_limit;
+    plan.net.segment_bytes_max = 16 << 10;
+    plan.net.unread_bytes_max = usize::MAX;
+    plan
+}
+
 impl Simulation {
-    /// Starts servers with TLS and SASL, and connects the clients.
     fn start_slow(seed: u64, round_trip: Duration, sync_time: Duration) -> StageResult<Self> {
-        let mut plan = draw_plan(seed, None);
-        plan.clients = 16;
-        plan.workload.session_timeout_ticks = (5, 5);
-        plan.disconnect_timeouts = false;
-        plan.observer_masters = !round_trip.is_zero() && seed.is_multiple_of(2);
-        plan.drift_ppm = 100;
-        plan.turn_steps = CoreConfig::default().turn_steps;
-        plan.txn_bytes_max = None;
-        plan.disk.sync_time_min = sync_time;
-        plan.disk.log_read_bytes_max = usize::MAX;
-        plan.net.handshake_time = round_trip * 11 / 2;
-        plan.net.dial_timeout = plan.tick * plan.sync_limit;
-        plan.net.segment_bytes_max = 16 << 10;
-        plan.net.unread_bytes_max = usize::MAX;
+        Self::start_distant(draw_slow_plan(seed, round_trip, sync_time), round_trip)
+    }
+
+    /// Starts the servers, and connects the clients.
+    fn start_distant(plan: SimulationPlan, round_trip: Duration) -> StageResult<Self> {
         let mut simulation = Self::scripted(plan);
         for (from, to) in simulation.server_routes() {
             simulation.ctx.net.route_mut(from, to).delay = round_trip / 2;
@@ -177,6 +200,45 @@ impl Simulation {
         self.require_despite_slowness(costs.expired_sessions.is_empty(), "no session expires")
     }
 
+    /// The snapshot takes 24 s. UPTODATE then waits behind the writes of that time for 14 s, which
+    /// is longer than `syncLimit`. The learner is an observer if the ensemble has one.
+    fn join_under_writes(&mut self) -> StageResult {
+        const BYTES_PER_MS: u64 = 50;
+        const TREE_BYTES: usize = 1_200_000;
+        const STEP_BYTES: usize = 3_000;
+        const NODE_COUNT: usize = 4;
+        let leader = self.serving_leader()?;
+        let learner = (0..self.servers.len()).rfind(|&index| index != leader);
+        let learner = learner.expect("the ensemble has learners");
+        let servers = BTreeSet::from([self.server(learner).index]);
+        self.crash_servers(&servers);
+        self.run_for(RECOVERY_TIME)?;
+        for number in 0..NODE_COUNT {
+            let path = format!("/large-{number}");
+            self.send_from_first_client(&create_persistent(&path))?;
+            self.send_from_first_client(&set_data(&path, TREE_BYTES / NODE_COUNT))?;
+        }
+
+        self.limit_bandwidth(|to| if to == learner { BYTES_PER_MS } else { 0 });
+        let roles_left = self.ctx.checker.roles_left;
+        let deadline = self.ctx.now + SECOND * 80;
+        self.start_servers(&servers);
+        let write = set_data(BURST_PATH, STEP_BYTES);
+        while self.ctx.now < deadline {
+            self.send_from_first_client(&write)?;
+        }
+        let has_joined = self.server(learner).is_serving(&self.ctx.plan)
+            && self.ctx.checker.roles_left == roles_left;
+        self.require_despite_slowness(has_joined, "the learner joins at its first attempt")
+    }
+
+    /// Sends one request, although earlier ones may have no reply yet, and runs for one step.
+    fn send_from_first_client(&mut self, request: &Request) -> StageResult {
+        let writer = self.clients.first_mut().expect("there are clients");
+        writer.send_if_connected(&mut self.ctx, request);
+        self.run_for(STEP)
+    }
+
     /// Limits the links to the last of `server_count` servers that the first client does not need.
     fn narrow_one_link(&mut self, server_count: usize, bytes_per_ms: u64) -> StageResult {
         let leader = self.serving_leader()?;
@@ -204,11 +266,7 @@ impl Simulation {
 
     /// Returns the throughput of the burst, in bytes per ms.
     fn run_burst(&mut self, burst: BurstWriters) -> StageResult<u64> {
-        let write = Request::SetData {
-            path: BURST_PATH.into(),
-            data: Some(vec![1; burst.value_bytes].into()),
-            version: -1,
-        };
+        let write = set_data(BURST_PATH, burst.value_bytes);
         let depth = PIPELINE_BYTES / burst.writer_count / burst.value_bytes;
         let end = self.ctx.now + BURST_DURATION;
         let mut sent_count = 0;
@@ -314,5 +372,13 @@ impl Simulation {
             self.ctx.checker.fail_check(self.ctx.now, "C14", what);
         }
         self.run_for(Duration::ZERO)
+    }
+}
+
+fn set_data(path: &str, value_bytes: usize) -> Request {
+    Request::SetData {
+        path: path.into(),
+        data: Some(vec![1; value_bytes].into()),
+        version: -1,
     }
 }

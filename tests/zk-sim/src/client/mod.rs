@@ -143,6 +143,10 @@ impl SimClient {
         }
     }
 
+    pub(crate) fn send_if_connected(&mut self, ctx: &mut SimContext, request: &Request) {
+        self.fill_pipeline(ctx, request, self.pending_requests.len() + 1);
+    }
+
     /// Sends a request until `count` requests have no reply. Returns how often it has sent it.
     pub(crate) fn fill_pipeline(
         &mut self,

@@ -182,6 +182,7 @@ fn settings_text(plan: &SimulationPlan) -> String {
         format!("localSessionsEnabled={has_local_sessions}"),
         format!("localSessionsUpgradingEnabled={upgrades_sessions}"),
         format!("commitLogCount={}", plan.recent_txns),
+        format!("forceSnapshotSync={}", plan.force_snapshot_sync),
         format!("snapCount={}", plan.snapshot_txns),
         format!("preAllocSize={}", plan.disk.pre_alloc_bytes >> 10),
         format!("txnLogSizeLimitInKb={}", log_bytes_max >> 10),
