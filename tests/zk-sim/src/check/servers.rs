@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::quorum::{FromLeader, FromLearner};
-use zk_proto::{OpCode, Reader, Record as _, SessionId, TxnHeader, Zxid};
+use zk_proto::{OpCode, Reader, Record as _, ServerId, SessionId, TxnHeader, Zxid};
 use zk_server_core::quorum::Membership;
 use zk_server_core::tree::RecoveredState;
 use zk_server_core::{
@@ -47,6 +47,8 @@ pub(super) struct ObservedServer {
     /// While it leads: the time in which it could end no session, up to its last input.
     expiry_pause: Duration,
     last_input_at: Duration,
+    /// When each learner has last answered a ping of this server.
+    ping_answers: BTreeMap<ServerId, Duration>,
     /// For each handshake that resumes a session: the newest acknowledged write when it arrived.
     resumes: BTreeMap<ConnId, Zxid>,
 }
@@ -421,6 +423,8 @@ impl InvariantChecker {
             let acked_zxid = self.newest_acked_zxid;
             self.observed_server(no).resumes.insert(*conn, acked_zxid);
         }
+        // The leader's own report is not enough, because a bug could prolong its pause.
+        let is_expiry_paused = core.is_expiry_paused() && self.is_quorum_silent(no, local);
         let observed = self.observed_server(no);
         let last_input = std::mem::replace(&mut observed.last_input_at, local.monotonic);
         if !is_leading(core) {
@@ -428,7 +432,7 @@ impl InvariantChecker {
         }
         // During a long transaction, the leader reads no pings. And followers with little memory
         // can be silent even without a fault, while they wait for their snapshots.
-        if core.has_long_txn() || core.is_expiry_paused() {
+        if core.has_long_txn() || is_expiry_paused {
             observed.expiry_pause += local.monotonic.saturating_sub(last_input);
         }
         match input {
@@ -460,7 +464,15 @@ impl InvariantChecker {
                     observed.touch_session(session.id, local.monotonic, session.timeout);
                 }
             }
-            Input::Quorum(QuorumInput::FromLearner { packets, .. }) => {
+            Input::Quorum(QuorumInput::FromLearner { link, packets }) => {
+                if packets.iter().any(is_ping_answer) {
+                    let learner = core
+                        .learners()
+                        .into_iter()
+                        .find(|learner| learner.link == *link);
+                    let answer = learner.map(|learner| (learner.server, local.monotonic));
+                    observed.ping_answers.extend(answer);
+                }
                 for packet in packets {
                     match packet {
                         FromLearner::Ping { touched, .. } => {
@@ -488,6 +500,17 @@ impl InvariantChecker {
             }
             _ => {}
         }
+    }
+
+    /// Whether a membership that the leader may need has no quorum of recent answers to its pings.
+    /// The leader sends a ping at least twice in each tick.
+    fn is_quorum_silent(&mut self, no: ServerIndex, local: InputTime) -> bool {
+        let since = local.monotonic.saturating_sub(self.tick / 2);
+        let answers = self.observed_server(no).ping_answers.iter();
+        let recent = answers.filter_map(|(&id, &at)| (at >= since).then_some(id));
+        let servers: BTreeSet<_> = recent.chain([server_id_of(no.into())]).collect();
+        let mut configs = self.members.possible_after(self.newest_zxid());
+        configs.any(|config| !Membership::from_config(config).is_quorum(&servers))
     }
 
     /// Checks a server after an input. Everything that it shows must be in the one history.
@@ -795,4 +818,9 @@ impl TxnPrefix {
 
 fn duration_from_ms(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+}
+
+/// A learner's ping with zxid 0 only reports sessions.
+fn is_ping_answer(packet: &FromLearner) -> bool {
+    matches!(packet, FromLearner::Ping { zxid, .. } if *zxid != Zxid::ZERO)
 }
