@@ -65,6 +65,9 @@ pub enum InjectedBug {
     WallClock,
     /// A leader ignores the sessions that its followers report as alive.
     TouchesForgotten,
+    /// A leader counts the answers to its pings late, so it pauses the expiry of sessions although
+    /// a quorum answers.
+    ExpiryPausedTooLong,
     /// A server treats all cluster ids as equal.
     ClusterIdIgnored,
     /// A member votes although it has lost its data.

@@ -82,7 +82,11 @@ fn find_injected_bug(bug: InjectedBug) -> Option<(u64, String)> {
             (violation.check == check).then_some((seed + 1, violation.description))
         });
     }
-    let (workload, expected_check) = bug.workload_and_check().unzip();
+    let (workload, expected_check) = match bug {
+        // This bug also delays confirmations, which other checks can notice.
+        InjectedBug::ExpiryPausedTooLong => (None, Some("C8")),
+        _ => bug.workload_and_check().unzip(),
+    };
     let options = SimulationOptions {
         faults: FaultKinds::all(),
         injected: None,

@@ -6,7 +6,9 @@ use zk_proto::quorum::{
 };
 use zk_proto::{EventType, OpCode, Request, Xid, Zxid};
 use zk_server_core::tree::RecoveredState;
-use zk_server_core::{Effect, Input, InputTime, MemberSettings, QuorumEffect, QuorumInput};
+use zk_server_core::{
+    Effect, Input, InputTime, MemberSettings, QuorumEffect, QuorumInput, QuorumLink,
+};
 
 use super::SimServer;
 use super::process::SimProcess;
@@ -62,6 +64,7 @@ impl SimProcess {
     pub(super) fn distort_input(
         &mut self,
         injected: InjectedBug,
+        tick_count: u128,
         mut input: Input,
     ) -> Option<Input> {
         let last = self.core.last_zxid();
@@ -83,6 +86,10 @@ impl SimProcess {
                     }
                 }
             }
+            (
+                InjectedBug::ExpiryPausedTooLong,
+                Input::Quorum(QuorumInput::FromLearner { link, packets }),
+            ) => self.withhold_ping_answers(tick_count, *link, packets),
             (
                 InjectedBug::ProposalForgotten | InjectedBug::InformForgotten,
                 Input::Quorum(QuorumInput::FromLeader { packets, .. }),
@@ -237,6 +244,29 @@ impl SimProcess {
                 }
             }
             _ => {}
+        }
+    }
+
+    /// Withholds a learner's answers to pings during five of each twenty ticks, and passes them on
+    /// afterwards. The reports about sessions always pass at once.
+    fn withhold_ping_answers(
+        &mut self,
+        tick_count: u128,
+        link: QuorumLink,
+        packets: &mut Vec<FromLearner>,
+    ) {
+        let withheld = self.withheld_ping_answers.entry(link).or_default();
+        if tick_count % 20 >= 5 {
+            packets.splice(..0, withheld.drain(..));
+            return;
+        }
+        for packet in packets {
+            if let FromLearner::Ping { zxid, .. } = packet {
+                // A ping with zxid 0 answers no ping of the leader.
+                let zxid = std::mem::replace(zxid, Zxid::ZERO);
+                let touched = Vec::new();
+                withheld.push(FromLearner::Ping { zxid, touched });
+            }
         }
     }
 

@@ -370,7 +370,10 @@ impl SimServer {
         ctx.checker
             .on_input(self.index, &process.core, &input, right);
         let input = match ctx.plan.injected_bug {
-            Some(injected) => process.distort_input(injected, input),
+            Some(injected) => {
+                let tick_count = right.monotonic.as_millis() / ctx.plan.tick.as_millis();
+                process.distort_input(injected, tick_count, input)
+            }
             None => Some(input),
         };
         if let Some(input) = input {

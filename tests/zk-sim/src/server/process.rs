@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
-use zk_proto::quorum::{ElectionMessage, EnsembleConfig, FromLeader, ServerState, split_packet};
+use zk_proto::quorum::{
+    ElectionMessage, EnsembleConfig, FromLeader, FromLearner, ServerState, split_packet,
+};
 use zk_proto::{
     ConnectRequest, ErrorCode, Reader, Record as _, ReplyHeader, Request, RequestHeader, Response,
     ServerId, TxnHeader, Xid, Zxid, split_frame, write_frame,
@@ -61,6 +63,8 @@ pub(crate) struct SimProcess {
     pub(super) ignores_votes: bool,
     /// See [`InjectedBug::EpochBeforeHistory`].
     pub(super) deferred_effects: Vec<Effect>,
+    /// See [`InjectedBug::ExpiryPausedTooLong`].
+    pub(super) withheld_ping_answers: BTreeMap<QuorumLink, Vec<FromLearner>>,
 }
 
 /// The purpose of a connection, from this server's view.
@@ -140,6 +144,7 @@ impl SimProcess {
             links_tick_at: None,
             ignores_votes: false,
             deferred_effects: Vec::new(),
+            withheld_ping_answers: BTreeMap::new(),
         }
     }
 
