@@ -776,8 +776,9 @@ impl Leader {
         let had_deferred = self.defers_future_voters(ctx.member);
         let learner = self.learners.get_mut(&link).expect("the link is open");
         learner.stage = LearnerStage::NewLeaderAcked;
+        let timeout = learner.backlog_timeout(ctx.member);
         if let Some((_, deadline)) = &mut learner.oldest_unacked {
-            *deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
+            *deadline = ctx.now.monotonic + timeout;
         }
         let early_ack = learner.early_ack.take();
         if had_deferred && !self.defers_future_voters(ctx.member) {
@@ -825,7 +826,7 @@ impl Leader {
             for link in self.links_in_stage(LearnerStage::NewLeaderAcked) {
                 let learner = self.learners.get_mut(&link).expect("the link is open");
                 learner.stage = LearnerStage::Active;
-                learner.deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
+                learner.deadline = ctx.now.monotonic + learner.backlog_timeout(ctx.member);
                 send_packets(ctx.replica, link, FromLeader::UpToDate.to_bytes());
             }
             // Only active learners answer the pings for which learners and syncs wait.

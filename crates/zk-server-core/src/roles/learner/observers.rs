@@ -341,9 +341,8 @@ impl ServingPhase {
         let Some(observer) = self.observer(link) else {
             return;
         };
-        let deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
         if observer.is_synced() {
-            observer.deadline = deadline;
+            observer.deadline = ctx.now.monotonic + ctx.member.settings.sync_timeout();
         }
         let epoch = Zxid::of_epoch(ctx.member.current_epoch);
         match (observer.stage, packet) {
@@ -384,7 +383,7 @@ impl ServingPhase {
             }
             (LearnerStage::Syncing, FromLearner::Ack { zxid }) if zxid == epoch => {
                 observer.stage = LearnerStage::Active;
-                observer.deadline = deadline;
+                observer.deadline = ctx.now.monotonic + observer.backlog_timeout(ctx.member);
                 send_packets(ctx.replica, link, FromLeader::UpToDate.to_bytes());
             }
             // The observer acknowledges a transaction of the synchronization, or UPTODATE.

@@ -144,6 +144,19 @@ impl LearnerHandler {
         }
     }
 
+    /// How long the learner may be silent after it has acknowledged NEWLEADER.
+    ///
+    /// Apache's learner sends nothing until UPTODATE, which waits behind the writes that were
+    /// queued during the transfer. If the link can carry the writes, these take less time than the
+    /// transfer.
+    pub(in crate::roles) fn backlog_timeout(&self, member: &MemberState) -> Duration {
+        if self.is_apache() {
+            member.settings.transfer_timeout()
+        } else {
+            member.settings.sync_timeout()
+        }
+    }
+
     /// The time limit that the learner has exceeded, if any.
     pub(in crate::roles) fn check_timeouts(
         &self,
@@ -161,7 +174,7 @@ impl LearnerHandler {
             return Ok(());
         }
         match self.stage {
-            // It sends nothing until it receives UPTODATE.
+            // It has nothing to send until a quorum is synchronized.
             LearnerStage::NewLeaderAcked => Ok(()),
             LearnerStage::Active => Err(LearnerDropReason::Silent(timeout)),
             _ => Err(LearnerDropReason::SyncStalled(

@@ -50,6 +50,8 @@ pub(super) struct InjectedFaults {
     /// [`CoreEnsemble::delayed_log_reads`].
     pub(super) delays_log_reads: bool,
 
+    /// This learner sends no report about its data, like Apache's.
+    pub(super) omits_history_report: Option<ServerId>,
     /// Leaders do not accept reports of disconnects, like Apache's.
     pub(super) lacks_extensions: bool,
     /// Leaders do not send their active membership, like Apache's.

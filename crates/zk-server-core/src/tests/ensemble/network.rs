@@ -283,7 +283,19 @@ impl CoreEnsemble {
             self.apply_faults(to, &mut packets);
             QuorumInput::FromLeader { link, packets }
         } else {
-            let packets = split_packets(bytes);
+            let mut packets = split_packets(bytes);
+            if let Some(
+                FromLearner::FollowerInfo {
+                    info: Some(info), ..
+                }
+                | FromLearner::ObserverInfo {
+                    info: Some(info), ..
+                },
+            ) = packets.first_mut()
+                && self.faults.omits_history_report == Some(learner)
+            {
+                info.history = None;
+            }
             QuorumInput::FromLearner { link, packets }
         };
         self.handle_quorum_input(to, input);

@@ -673,3 +673,30 @@ fn an_acknowledgement_before_uptodate_counts_only_for_a_voters_flushed_proposal(
         assert_eq!(ensemble.has_node(leader, "/a"), learner == ServerId(1));
     }
 }
+
+/// Apache's learner sends nothing between its acknowledgement of NEWLEADER and UPTODATE
+/// (`Learner.syncWithLeader`, 3.9.5).
+#[test]
+fn an_apache_learner_may_be_silent_before_uptodate_for_as_long_as_in_a_transfer() {
+    for (learner, has_observer_masters) in LATE_LEARNERS {
+        let mut ensemble = CoreEnsemble::with_settings(3, 1, |settings| {
+            settings.has_observer_masters = has_observer_masters;
+        });
+        let (leader, mut client) = ensemble.connect_to_leader();
+        ensemble.kill(learner);
+        ensemble.create(&mut client, "/missed");
+        let zxid = ensemble.core(leader).last_zxid();
+        ensemble.faults.omits_history_report = Some(learner);
+        ensemble.faults.never_up_to_date = Some(learner);
+        ensemble.faults.hanging_log = Some(learner);
+        ensemble.start_and_run(learner, TICK * 3);
+        ensemble.create(&mut client, "/backlog");
+        // The learner acknowledges NEWLEADER, and nothing after it.
+        ensemble.handle_input(learner, Input::Flushed { zxid });
+        ensemble.create_each_tick(&mut client, "silent", 14);
+        assert_eq!(ensemble.warnings, [], "server {learner}");
+        ensemble.create_each_tick(&mut client, "late", 2);
+        let text = format!("{}", ensemble.warnings[0].1);
+        assert!(text.contains("within syncLimit"), "{text}");
+    }
+}
