@@ -15,10 +15,13 @@ const LOG_SHARE_DIVISOR: u64 = 2;
 #[derive(Debug, Clone, Copy)]
 pub struct DiskBudget {
     pub(crate) log_limit: SnapshotLogLimit,
-    /// The retained snapshots and the next one. Each has a log before it.
+    /// The retained snapshots and the next one.
     snapshot_count: u64,
-    /// The longest log that `snapCount` allows, in bytes.
-    unlimited_log_bytes: u64,
+    /// Each of these snapshots has a log before it, and the newest has a log after it.
+    log_count: u64,
+    txn_bytes_max: u64,
+    /// `snapCount`.
+    log_txns_max: u64,
 }
 
 impl DiskBudget {
@@ -26,17 +29,19 @@ impl DiskBudget {
     pub(crate) fn new(config: &Config, log_disk_bytes: u64) -> Self {
         let core = &config.core;
         let snapshot_count = config.storage.retained_snapshots.get() as u64 + 1;
+        let log_count = snapshot_count + 1;
         let log_limit = match core.snapshot_log_limit {
             SnapshotLogLimit::Derived(_) if log_disk_bytes < LARGE_DISK_BYTES => {
-                SnapshotLogLimit::Derived(log_disk_bytes / LOG_SHARE_DIVISOR / snapshot_count)
+                SnapshotLogLimit::Derived(log_disk_bytes / LOG_SHARE_DIVISOR / log_count)
             }
             limit => limit,
         };
-        let txn_bytes_max = core.limits.txn_bytes_max as u64;
         Self {
             log_limit,
             snapshot_count,
-            unlimited_log_bytes: txn_bytes_max.saturating_mul(core.snapshot_txns.into()),
+            log_count,
+            txn_bytes_max: core.limits.txn_bytes_max as u64,
+            log_txns_max: core.snapshot_txns.into(),
         }
     }
 
@@ -46,11 +51,14 @@ impl DiskBudget {
     /// [`IoError`] if a disk cannot be measured.
     pub fn shortfall_bytes(&self, snapshots: &SnapshotStore) -> Result<u64, IoError> {
         let snapshot_bytes = snapshots.newest_snapshot_bytes();
-        let limit = self.log_limit.bytes(snapshot_bytes);
-        let log_bytes = limit.unwrap_or(self.unlimited_log_bytes);
+        let log_bytes = match self.log_limit.bytes(snapshot_bytes) {
+            // A log ends only after the transaction that exceeds the limit.
+            Some(limit) => limit.saturating_add(self.txn_bytes_max),
+            None => self.txn_bytes_max.saturating_mul(self.log_txns_max),
+        };
         snapshots.shortfall_bytes(
             snapshot_bytes.saturating_mul(self.snapshot_count),
-            log_bytes.saturating_mul(self.snapshot_count),
+            log_bytes.saturating_mul(self.log_count),
         )
     }
 }
@@ -72,9 +80,9 @@ mod tests {
     #[test]
     fn the_retained_logs_get_half_of_a_small_disk() {
         let mut config = Config::dev(Path::new("/data"), 2181);
-        assert_eq!(limit_mib(&config, 320), Some(40));
-        assert_eq!(limit_mib(&config, 10 << 10), Some(1_280));
-        config.storage.retained_snapshots = NonZeroUsize::new(9).unwrap();
+        assert_eq!(limit_mib(&config, 320), Some(32));
+        assert_eq!(limit_mib(&config, 10 << 10), Some(1_024));
+        config.storage.retained_snapshots = NonZeroUsize::new(8).unwrap();
         assert_eq!(limit_mib(&config, 320), Some(16));
         // ext4 leaves about 29.6 GiB of 32 GiB.
         assert_eq!(limit_mib(&config, 30_300), Some(4_096));

@@ -60,7 +60,10 @@ impl From<&TxnRecord> for RestorePoint {
 #[non_exhaustive]
 pub enum StoredHistoryError {
     /// The directory has no snapshot from which the replay can start.
-    #[error("{} has no snapshot at or before the requested state", .0.display())]
+    #[error(
+        "{} has no snapshot at or before the requested state: see `zk files restore-points`",
+        .0.display()
+    )]
     NoSnapshot(PathBuf),
     /// The logs are in another directory.
     #[error(

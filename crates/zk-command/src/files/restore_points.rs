@@ -14,7 +14,7 @@ use zk_proto::{SessionId, Txn, TxnHeader, TxnRecord, Zxid};
 use zk_startup::backup::BackupError;
 use zk_storage::{RealFileSystem, RestorePoint, StoredHistory};
 
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, print_notice};
 use crate::output::{HexId, Printer, TextOrJson};
 use crate::parse::parse_znode_path;
 
@@ -55,6 +55,11 @@ pub(crate) fn run(args: &RestorePointsArgs, out: Printer) -> Result {
             args.source.display()
         )));
     };
+    if histories.len() > 1 {
+        let notice = "this member may have missed transactions between these ranges: if the \
+                      mistake is not in its files, try another member";
+        print_notice(out.is_json(), format_args!("{notice}"));
+    }
     match &args.deleted {
         Some(path) => print_deletions(&histories, path, oldest_point, out),
         None => Ok(()),

@@ -103,7 +103,8 @@ pub(crate) fn log_disk_bytes(dirs: &DataDirectories) -> Result<u64, IoError> {
     Ok(volumes::measure(dirs, &dirs.log_dir)?.size_bytes())
 }
 
-/// The bytes by which snapshots and logs of these lengths exceed the size of their volumes.
+/// The bytes by which snapshots and logs of these lengths exceed the part of their volumes that
+/// they can take before the space is low.
 pub(crate) fn shortfall_bytes(
     dirs: &DataDirectories,
     snapshot_bytes: u64,
@@ -114,9 +115,10 @@ pub(crate) fn shortfall_bytes(
         (&*dirs.snap_dir, snapshot_bytes),
         (&dirs.log_dir, log_bytes),
     ]);
-    let shortfalls = volumes
-        .iter()
-        .map(|(volume, _, space)| needed.on(volume).saturating_sub(space.size_bytes()));
+    let shortfalls = volumes.iter().map(|(volume, _, space)| {
+        let usable = space.size_bytes() - space.size_bytes() / LOW_SPACE_DIVISOR;
+        needed.on(volume).saturating_sub(usable)
+    });
     Ok(shortfalls.fold(0, u64::saturating_add))
 }
 

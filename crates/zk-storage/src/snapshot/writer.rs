@@ -253,7 +253,8 @@ impl SnapshotStore {
         disk_space::log_disk_bytes(&self.dirs)
     }
 
-    /// The bytes by which snapshots and logs of these total lengths exceed the size of their disks.
+    /// The bytes by which snapshots and logs of these total lengths exceed four fifths of their
+    /// disks.
     ///
     /// # Errors
     /// [`IoError`].

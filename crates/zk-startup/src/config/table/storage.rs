@@ -53,7 +53,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
          transactions between half of this and all of it. With 0 or less there is no such limit. \
          Not set, it is 4194304 if the log's disk has 32 GiB or more at the start. On a smaller \
          disk, the retained logs get half of the disk, so with three retained snapshots the limit \
-         is an eighth. That limit is never below the length of the last snapshot.",
+         is a tenth. That limit is never below the length of the last snapshot.",
     ),
     key("snapshot.trust.empty", Property, Bool).field(
         |c| Switch(&mut c.storage.trusts_empty_snapshot),
