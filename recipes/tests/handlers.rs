@@ -12,7 +12,9 @@ use zk_client::{CancellationToken, Client, ErrorKind};
 use zk_recipes::cron::{CronOptions, CronRun};
 use zk_recipes::election::{ElectionOptions, LeaderGuard};
 use zk_recipes::job_queue::JobQueueOptions;
-use zk_recipes::tasks::{PartitionGuard, PartitionerOptions, Task, TaskGuard, TaskPoolOptions};
+use zk_recipes::tasks::{
+    PartitionGuard, PartitionerOptions, Standby, Task, TaskGuard, TaskPoolOptions,
+};
 use zk_recipes::{
     CronJob, Job, JobError, JobQueue, LeaderLatch, LeaderSelector, Partitioner, Result, Schedule,
     TaskPool, Term,
@@ -462,6 +464,46 @@ async fn a_changed_task_restarts_after_its_grace() {
     assert!(call.term.is_held());
     call.end_with(|| Ok(()));
     first.next_call().await;
+}
+
+/// Two members with a task that has a standby. The first one runs it.
+async fn start_with_standby(zk: &Client) -> (Instance, Instance, HandlerCall) {
+    let task = Task::new("").standby(Standby::Hot);
+    TaskPool::new(zk, PATH)
+        .publish("only", &task)
+        .await
+        .unwrap();
+    let mut first = Instance::start(Recipe::Tasks, zk, "first", LONG_GRACE);
+    let call = first.next_call().await;
+    let mut second = Instance::start(Recipe::Tasks, zk, "second", LONG_GRACE);
+    wait_for_children(zk, "/recipe/members", 2).await;
+    second.expect_no_call().await;
+    (first, second, call)
+}
+
+#[tokio::test]
+async fn a_changed_task_with_a_standby_starts_once() {
+    let (_server, [a]) = start_with_proxied_clients().await;
+    let (mut first, mut second, call) = start_with_standby(&a.zk).await;
+    let task = Task::new("changed").standby(Standby::Hot);
+    TaskPool::new(&a.zk, PATH)
+        .publish("only", &task)
+        .await
+        .unwrap();
+    or_timeout(call.term.stopping()).await;
+    call.end_with(|| Ok(()));
+    let call = first.next_call().await;
+    second.expect_no_call().await;
+    assert!(call.term.stopping().now_or_never().is_none());
+}
+
+#[tokio::test]
+async fn a_standby_does_not_end_a_snooze() {
+    let (_server, [a]) = start_with_proxied_clients().await;
+    let (mut first, mut second, call) = start_with_standby(&a.zk).await;
+    call.end_with(|| Err(JobError::snooze(LONG_GRACE)));
+    second.expect_no_call().await;
+    first.expect_no_call().await;
 }
 
 #[tokio::test]

@@ -288,6 +288,50 @@ async fn a_standby_continues_where_a_failed_worker_has_stopped() {
 }
 
 #[tokio::test]
+async fn only_a_task_with_a_standby_moves_without_waiting_for_settle() {
+    let (server, zk) = start_with_client().await;
+    let pool = task_pool(&zk);
+    for (name, standby) in [
+        ("cold", Standby::Cold),
+        ("warm", Standby::Warm),
+        ("hot", Standby::Hot),
+    ] {
+        pool.publish(name, &Task::new("").standby(standby))
+            .await
+            .unwrap();
+    }
+    // The worker ignores the recalls, so it has all tasks until its session ends.
+    let client = ProxiedClient::connect(&server).await;
+    let mut tasks = task_pool(&client.zk).join("host-1");
+    let mut guards = Vec::new();
+    for _ in 0..3 {
+        guards.push(next_task(&mut tasks).await);
+    }
+    let slow = TaskPool::with_options(&zk, "/t", TaskPoolOptions::default().settle(HOUR));
+    let mut standby = slow.join("host-2");
+    or_timeout(wait_until_fresh(&standby, &zk)).await;
+    let status = pool.status().await.unwrap();
+    assert!(
+        status.iter().skip(1).all(|task| task.standby == ["host-2"]),
+        "{status:?}"
+    );
+
+    let _outage = client.isolate();
+    client.expire_session(&server).await;
+    let taken = [next_task(&mut standby).await, next_task(&mut standby).await];
+    let names: BTreeSet<_> = taken.iter().map(|task| task.name()).collect();
+    assert_eq!(names, BTreeSet::from(["hot", "warm"]));
+    assert_eq!(pool.status().await.unwrap()[0].worker, None);
+}
+
+/// Waits until a member has joined, and has read all znodes.
+async fn wait_until_fresh(tasks: &Tasks, zk: &Handle) {
+    while tasks.is_stale() {
+        zk.sync("/t").await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn a_worker_that_does_not_know_of_its_loss_cannot_save() {
     let (_server, zk) = start_with_client().await;
     task_pool(&zk).publish("a", &Task::new("")).await.unwrap();

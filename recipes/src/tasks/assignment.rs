@@ -82,25 +82,6 @@ impl<'a> Division<'a> {
     }
 }
 
-/// Returns each item with the member that gets it when its owner is gone.
-pub(super) async fn assign_successors<'a>(
-    owners: &BTreeMap<&'a str, &'a str>,
-    members: &[&'a str],
-) -> BTreeMap<&'a str, &'a str> {
-    let items: Vec<_> = owners.keys().copied().collect();
-    let holders: Vec<_> = owners.clone().into_iter().collect();
-
-    let mut successors = BTreeMap::new();
-    for gone in members {
-        let mut others = members.to_vec();
-        others.retain(|member| member != gone);
-        let mut next_owners = assign_evenly(&items, &others, &holders).await;
-        next_owners.retain(|item, _| owners.get(item) == Some(gone));
-        successors.extend(next_owners);
-    }
-    successors
-}
-
 /// Returns each item with its member, as kazoo's `SetPartitioner` assigns them.
 pub(super) fn assign_round_robin<'a>(
     items: &[&'a str],
@@ -163,7 +144,7 @@ mod tests {
         }
 
         #[test]
-        fn the_assignment_is_stable_and_predicts_each_successor(
+        fn the_assignment_is_stable_while_the_items_move(
             items in 0..50_usize,
             members in 2..10_usize,
         ) {
@@ -172,14 +153,7 @@ mod tests {
             let items = as_strs(&items);
             let members = as_strs(&members);
             let owners = finish(assign_evenly(&items, &members, &[]));
-            let successors = finish(assign_successors(&owners, &members));
             let mut holders: Vec<_> = owners.clone().into_iter().collect();
-            for (&item, &owner) in &owners {
-                let others = members.iter().copied().filter(|member| *member != owner);
-                let others = others.collect::<Vec<_>>();
-                let next = finish(assign_evenly(&items, &others, &holders));
-                prop_assert_eq!(next.get(item), successors.get(item));
-            }
             while holders.pop().is_some() {
                 holders.reverse();
                 prop_assert_eq!(&finish(assign_evenly(&items, &members, &holders)), &owners);

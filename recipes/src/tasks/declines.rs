@@ -54,13 +54,18 @@ impl Declines {
     pub(super) async fn from_members(members: &Snapshot) -> Self {
         let mut declines = Self::default();
         for member in members.iter() {
-            for (work, number) in MemberRecord::decode(member.data()).declined {
-                let numbers = declines.0.entry(work).or_default();
-                numbers.insert(member.name().to_owned(), number);
-                consume_budget().await;
-            }
+            declines.add_member(member.name(), member.data()).await;
         }
         declines
+    }
+
+    /// Adds the declines in the data of a member's znode.
+    pub(super) async fn add_member(&mut self, name: &str, data: &[u8]) {
+        for (work, number) in MemberRecord::decode(data).declined {
+            let numbers = self.0.entry(work).or_default();
+            numbers.insert(name.to_owned(), number);
+            consume_budget().await;
+        }
     }
 
     /// Chooses among the members that have not declined the work, or have declined it first. If

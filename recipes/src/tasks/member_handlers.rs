@@ -71,7 +71,7 @@ async fn release_after_end(handler: GuardedHandler, shutdown: &Shutdown) {
     match end {
         AttemptEnd::Done => term.plan_end(),
         AttemptEnd::Failed(error) => {
-            // The guard is kept for the delay, so that no member on standby begins earlier.
+            // The guard is kept for the delay, because the division may move work without a holder.
             if let Some(delay) = error.advice.delay() {
                 let _stopping = timeout(delay, term.stopping()).await;
             }

@@ -7,16 +7,13 @@
 //!  <path>/members/<id>      ephemeral; a member
 //! ```
 //!
-//! This file edits and reads the tasks, and [`pool_member`](super::pool_member) works on them. Each
+//! This file edits the tasks, and [`pool_member`](super::pool_member) works on them. Each
 //! edit reads first and then writes with a condition, so a late edit cannot bring back a removed
 //! task. The position has its own znode, so saving it wakes no member.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
-use tracing::warn;
 use zk_client::__private::AclRule;
 use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, Txn, TxnResult};
 
@@ -27,8 +24,8 @@ use super::task::{Task, TaskGuard, TaskPaths};
 use crate::error::{Error, Result, is_applied, is_write_conflict};
 use crate::guard::term::Recall;
 use crate::job::JobError;
+use crate::layout::child_path;
 use crate::layout::json::set_fields;
-use crate::layout::{child_path, is_reserved_name};
 use crate::lock::lock_queue::LockQueue;
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
@@ -36,9 +33,6 @@ use crate::support::arguments::{check_name, check_path};
 use crate::support::attempts::RetryExt;
 use crate::support::options::options;
 use crate::support::removal::delete_unless_newer;
-
-/// Number of tasks that [`TaskPool::status`] reads at the same time.
-const CONCURRENT_READS_MAX: usize = 32;
 
 options! {
     /// Options of a [`TaskPool`]. All members must use the same options.
@@ -108,9 +102,8 @@ options! {
 /// ```
 ///
 /// # Cost
-/// Every member watches the members, the tasks and their workers. In an election, a candidate
-/// watches only the znode before its own. A member on standby first waits until the intended worker
-/// has entered the election, and then queues behind it.
+/// Every member watches the members, the tasks and their workers. Only the member that should work
+/// on a task enters its election, so a standby costs no znode and no request.
 ///
 /// # Compatibility
 /// Curator and kazoo have no such recipe. The elections use the znodes of Curator's `LeaderLatch`.
@@ -119,34 +112,6 @@ pub struct TaskPool {
     pub(super) zk: Handle,
     pub(super) path: String,
     pub(super) options: TaskPoolOptions,
-}
-
-/// A task and the members that work on it or stand by.
-///
-/// ```
-/// # use zk_recipes::{tasks::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// let pool = TaskPool::new(&zk, "/copy");
-/// pool.publish("orders", &Task::new("from A to B")).await?;
-/// assert!(matches!(pool.status().await?[..], [TaskStatus { worker: None, .. }]));
-/// # Ok(()) });
-/// ```
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct TaskStatus {
-    /// The name of the task.
-    pub name: String,
-    /// The task.
-    pub task: Task,
-    /// The id of the member that works on the task.
-    pub worker: Option<String>,
-    /// The ids of the members that stand by. They take over in this order.
-    pub standby: Vec<String>,
-    /// The last saved position. It is empty if no position was saved.
-    pub position: Bytes,
-    /// When the position was saved, according to the leader's clock. `None` before the first
-    /// worker.
-    pub saved: Option<SystemTime>,
 }
 
 impl TaskPool {
@@ -333,55 +298,6 @@ impl TaskPool {
         let txn = txn.create(&paths.progress, "").delete(&paths.progress);
         txn.commit_once().await?;
         Ok(())
-    }
-
-    /// Reads all tasks and their members. Leaves out a task that this client cannot read.
-    ///
-    /// # Errors
-    /// [`Error::Client`] if a server refuses a request.
-    pub async fn status(&self) -> Result<Vec<TaskStatus>> {
-        check_path(&self.path)?;
-        let children = self.zk.children(self.subdirectory_path("tasks")).optional();
-        let mut names = children.await?.map_or_else(Vec::new, |list| list.names);
-        names.retain(|name| !is_reserved_name(name));
-        names.sort_unstable();
-
-        let reads = names.into_iter().map(|name| async move {
-            match self.read_task_status(&name).await {
-                Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {
-                    warn!(path = self.path, name, %error, "ignoring a task that cannot be read");
-                    Ok(None)
-                }
-                status => status,
-            }
-        });
-        let tasks = stream::iter(reads).buffered(CONCURRENT_READS_MAX);
-        let tasks = tasks.try_collect::<Vec<_>>().await?;
-        Ok(tasks.into_iter().flatten().collect())
-    }
-
-    async fn read_task_status(&self, name: &str) -> Result<Option<TaskStatus>> {
-        let Some(task) = self.task(name).await? else {
-            return Ok(None);
-        };
-        let paths = self.task_paths(name);
-        let progress = self.zk.get(&*paths.progress).optional().await?;
-        let saved = progress
-            .as_ref()
-            .map(|node| UNIX_EPOCH + Duration::from_millis(node.stat.mtime.unsigned_abs()));
-
-        let candidates = self.election(paths.workers, "").participants().await?;
-        let mut ids = candidates
-            .iter()
-            .map(|candidate| String::from_utf8_lossy(&candidate.id).into_owned());
-        Ok(Some(TaskStatus {
-            name: name.to_owned(),
-            task,
-            worker: ids.next(),
-            standby: ids.collect(),
-            position: progress.map_or_else(Bytes::new, |node| node.data),
-            saved,
-        }))
     }
 
     /// Joins as a member until the future `shutdown` completes, and runs `handler` for each task of

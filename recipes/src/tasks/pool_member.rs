@@ -1,13 +1,16 @@
 //! A member of a [`TaskPool`]: which tasks it contends for, and when it gives one back.
 //!
 //! ```text
-//!  members or tasks change ─► divide: assign a worker and the standby members to each task
-//!                                ├─► the worker: be a candidate
-//!                                ├─► standby: wait until the worker is a candidate, be the next
-//!                                └─► all others: be no candidate
-//!  elected ─► read task and progress ─► guard ─► recalled: the task has changed,
-//!                                                          or the worker that should have it waits
+//!  members or tasks change ─► wait for `settle` ─► divide ─┬─► own task: be its candidate
+//!                                   │                      └─► other task: leave, or recall it
+//!                       a member leaves: divide at once, and add the own tasks that have a standby
+//!
+//!  elected ─► read task and progress ─► guard ─► recalled if the task changes
 //! ```
+//!
+//! Only the member that should work on a task is its candidate. The division keeps each task with
+//! the winner of its election, so any other candidate could change the division by winning, and the
+//! tasks would never come to rest (`docs/adr/0041-standby.md`).
 //!
 //! A task stays with its worker as long as the division is even. The division is computed from a
 //! copy that may be outdated. Only the election determines which member works on a task. A task
@@ -15,6 +18,7 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 
 use futures::StreamExt;
@@ -24,25 +28,23 @@ use tokio_util::task::AbortOnDropHandle;
 use zk_client::Stat;
 
 use super::TaskPool;
-use super::assignment::{assign_evenly, assign_successors};
 use super::declines::Declines;
 use super::guard_stream::{GuardSender, Member, WorkEnd};
+use super::pool_division::PoolDivision;
 use super::task::{Standby, Task, TaskGuard, TaskPaths};
 use super::worker_group::WorkerGroup;
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
 use crate::error::{Error, Result};
 use crate::layout::LockKind;
-use crate::lock::lock_queue::{LockQueue, wait_for_children};
+use crate::lock::lock_queue::LockQueue;
 use crate::support::arguments::check_path;
 use crate::support::attempts::RetryExt;
 
-/// A task for which a member is responsible, either as its worker or on standby.
+/// A task as its znode has it.
 #[derive(Debug, Clone, PartialEq)]
-struct TaskAssignment {
+struct StoredTask {
     task: Task,
     stat: Stat,
-    /// The id of the member that should work on the task.
-    worker: String,
 }
 
 /// The state of a member's background task.
@@ -54,14 +56,16 @@ pub(super) struct PoolMember {
     /// The snapshot of `tasks` from which `active_tasks` is decoded.
     decoded_snapshot: Snapshot,
     /// The tasks that are not paused, by name.
-    active_tasks: BTreeMap<String, (Task, Stat)>,
+    active_tasks: BTreeMap<String, StoredTask>,
+    /// The ids of the members when this member last looked, in order.
+    known_members: Vec<String>,
     /// The candidates of this member, by the name of their task.
     candidates: BTreeMap<String, CandidateHandle>,
 }
 
 /// Controls a [`TaskCandidate`]. Dropping this value leaves the election, or recalls the guard.
 struct CandidateHandle {
-    assignments: watch::Sender<TaskAssignment>,
+    versions: watch::Sender<StoredTask>,
     _background_task: AbortOnDropHandle<()>,
 }
 
@@ -76,22 +80,8 @@ impl Member for PoolMember {
 
     async fn run(mut self, sender: Arc<GuardSender<TaskGuard>>) -> Error {
         loop {
-            let changed = tokio::select! {
-                biased;
-                changed = self.group.changed() => changed,
-                changed = self.tasks.changed() => changed,
-                changed = self.elections.changed() => changed,
-            };
-            if let Err(end) = changed {
+            if let Err(end) = self.rebalance_after_next_change(&sender).await {
                 return end;
-            }
-            tokio::time::sleep(self.pool.options.settle).await;
-
-            self.decode_changed_tasks().await;
-            if let Some(members) = self.group.members() {
-                let declines = self.group.declines().await;
-                let own_tasks = self.assign_tasks(&members, &declines).await;
-                self.update_candidates(own_tasks, &declines, &sender).await;
             }
         }
     }
@@ -120,8 +110,53 @@ impl PoolMember {
             elections: start_cache("workers", CacheScope::Tree),
             decoded_snapshot: Snapshot::default(),
             active_tasks: BTreeMap::new(),
+            known_members: Vec::new(),
             candidates: BTreeMap::new(),
         })
+    }
+
+    async fn rebalance_after_next_change(
+        &mut self,
+        sender: &Arc<GuardSender<TaskGuard>>,
+    ) -> Result<()> {
+        tokio::select! {
+            biased;
+            changed = self.group.changed() => changed?,
+            changed = self.tasks.changed() => changed?,
+            changed = self.elections.changed() => changed?,
+        }
+        let mut settled = pin!(tokio::time::sleep(self.pool.options.settle));
+        loop {
+            self.take_over_if_member_left(sender).await;
+            tokio::select! {
+                biased;
+                () = &mut settled => break,
+                changed = self.group.changed() => changed?,
+            }
+        }
+        if let Some(members) = self.group.members() {
+            let declines = self.group.declines().await;
+            let own_tasks = self.assign_own_tasks(&members, &declines).await;
+            self.candidates
+                .retain(|name, _| own_tasks.contains_key(name));
+            self.update_candidates(own_tasks, &declines, sender).await;
+        }
+        Ok(())
+    }
+
+    /// Begins the part of the next rebalance that must not wait: the tasks with a standby.
+    async fn take_over_if_member_left(&mut self, sender: &Arc<GuardSender<TaskGuard>>) {
+        let Some(members) = self.group.members() else {
+            return;
+        };
+        let mut known = self.known_members.iter();
+        if known.any(|member| members.binary_search(member).is_err()) {
+            let declines = self.group.declines().await;
+            let mut own_tasks = self.assign_own_tasks(&members, &declines).await;
+            own_tasks.retain(|_, stored| stored.task.standby != Standby::Cold);
+            self.update_candidates(own_tasks, &declines, sender).await;
+        }
+        self.known_members = members;
     }
 
     async fn decode_changed_tasks(&mut self) {
@@ -135,61 +170,40 @@ impl PoolMember {
                 && let Some(task) = Task::from_json(node.path(), node.data())
                 && !task.paused
             {
+                let stat = *node.stat();
                 self.active_tasks
-                    .insert(node.name().to_owned(), (task, *node.stat()));
+                    .insert(node.name().to_owned(), StoredTask { task, stat });
             }
         }
     }
 
-    /// Returns the tasks for which this member is responsible.
-    async fn assign_tasks(
-        &self,
+    /// Returns the tasks on which this member should work.
+    async fn assign_own_tasks(
+        &mut self,
         members: &[String],
         declines: &Declines,
-    ) -> BTreeMap<String, TaskAssignment> {
-        let names: Vec<_> = self.active_tasks.keys().map(String::as_str).collect();
-        let members: Vec<_> = members.iter().map(String::as_str).collect();
+    ) -> BTreeMap<String, StoredTask> {
+        self.decode_changed_tasks().await;
         let elections = self.elections.snapshot();
-        let workers = self.current_workers(&elections).await;
-        let owners = assign_evenly(&names, &members, &workers).await;
-
-        let mut tasks = self.active_tasks.values();
-        let successors = if tasks.any(|(task, _)| task.standby == Standby::Warm) {
-            assign_successors(&owners, &members).await
-        } else {
-            BTreeMap::new()
+        let division = PoolDivision {
+            tasks: self.active_tasks.keys().map(String::as_str).collect(),
+            workers: self.current_workers(&elections).await,
+            declines,
         };
+        let members: Vec<_> = members.iter().map(String::as_str).collect();
+        let workers = division.assign(&members).await;
 
-        // Declines apply after the even division, so that failing tasks displace no healthy ones.
-        let own_id = self.group.id();
         let mut own_tasks = BTreeMap::new();
-        for (name, (task, stat)) in &self.active_tasks {
-            consume_budget().await;
-            let owner = owners.get(name.as_str()).expect("each task has an owner");
-            let worker = declines.choose_member(name, owner, members.iter().copied());
-            let worker = worker.expect("this client is a member");
-            let stands_by = match (task.standby, successors.get(name.as_str())) {
-                (Standby::Hot, _) => true,
-                (Standby::Warm, Some(successor)) => {
-                    let others = members.iter().copied().filter(|member| *member != worker);
-                    declines.choose_member(name, successor, others) == Some(own_id)
-                }
-                (Standby::Warm, None) | (Standby::Cold, _) => false,
-            };
-            if stands_by || worker == own_id {
-                let assignment = TaskAssignment {
-                    task: task.clone(),
-                    stat: *stat,
-                    worker: worker.to_owned(),
-                };
-                own_tasks.insert(name.clone(), assignment);
+        for (name, stored) in &self.active_tasks {
+            if workers.get(name.as_str()) == Some(&self.group.id()) {
+                own_tasks.insert(name.clone(), stored.clone());
             }
+            consume_budget().await;
         }
         own_tasks
     }
 
-    /// Returns each running task with its worker, in the order in which the workers got them. So a
-    /// member that has too many tasks gives back those that it got last.
+    /// See [`PoolDivision::workers`].
     async fn current_workers<'a>(&'a self, elections: &'a Snapshot) -> Vec<(&'a str, &'a str)> {
         let mut workers = BTreeMap::new();
         for name in self.active_tasks.keys() {
@@ -201,29 +215,27 @@ impl PoolMember {
             if let Some(leader) = candidates.min_by_key(|node| node.stat().czxid)
                 && let Ok(id) = str::from_utf8(leader.data())
             {
-                workers.insert((leader.stat().mzxid, name), (name.as_str(), id));
+                workers.insert((leader.stat().czxid, name), (name.as_str(), id));
             }
         }
         workers.into_values().collect()
     }
 
-    /// Takes part only in the elections of these tasks.
+    /// Takes part in the elections of these tasks, and passes changed tasks to their candidates.
     async fn update_candidates(
         &mut self,
-        own_tasks: BTreeMap<String, TaskAssignment>,
+        own_tasks: BTreeMap<String, StoredTask>,
         declines: &Declines,
         sender: &Arc<GuardSender<TaskGuard>>,
     ) {
-        self.candidates
-            .retain(|name, _| own_tasks.contains_key(name));
-        for (name, assignment) in own_tasks {
+        for (name, stored) in own_tasks {
             match self.candidates.get(&name) {
-                Some(candidate) if *candidate.assignments.borrow() == assignment => {}
+                Some(candidate) if *candidate.versions.borrow() == stored => {}
                 Some(candidate) => {
-                    candidate.assignments.send_replace(assignment);
+                    candidate.versions.send_replace(stored);
                 }
                 None => {
-                    let candidate = self.spawn_candidate(&name, assignment, declines, sender);
+                    let candidate = self.spawn_candidate(&name, stored, declines, sender);
                     self.candidates.insert(name, candidate);
                 }
             }
@@ -234,19 +246,18 @@ impl PoolMember {
     fn spawn_candidate(
         &self,
         name: &str,
-        assignment: TaskAssignment,
+        stored: StoredTask,
         declines: &Declines,
         sender: &Arc<GuardSender<TaskGuard>>,
     ) -> CandidateHandle {
         let paths = self.pool.task_paths(name);
         let mut election = self.pool.election(paths.workers.clone(), self.group.id());
         election.zk = election.zk.until_answered();
-        let assignments = watch::Sender::new(assignment);
+        let versions = watch::Sender::new(stored);
         let candidate = TaskCandidate {
-            own_id: self.group.id().to_owned(),
             election,
             paths,
-            assignments: assignments.subscribe(),
+            versions: versions.subscribe(),
         };
 
         let counter = self.group.failure_counter(name, declines);
@@ -256,7 +267,7 @@ impl PoolMember {
             sender.repeat(&candidate.paths.task, counter, attempt).await;
         });
         CandidateHandle {
-            assignments,
+            versions,
             _background_task: AbortOnDropHandle::new(background_task),
         }
     }
@@ -265,77 +276,42 @@ impl PoolMember {
 /// A candidate for one task.
 #[derive(Clone)]
 struct TaskCandidate {
-    own_id: String,
     election: LockQueue,
     paths: TaskPaths,
-    assignments: watch::Receiver<TaskAssignment>,
+    /// The task as the member has last seen it.
+    versions: watch::Receiver<StoredTask>,
 }
 
 impl TaskCandidate {
     /// Wins the election, and offers the task for one term.
     async fn offer_task(mut self, sender: &GuardSender<TaskGuard>) -> Result<WorkEnd> {
-        // Members on standby must queue behind the worker.
-        let own_id = self.own_id.clone();
-        self.wait_for_other_worker_or(|assignment| assignment.worker == own_id)
-            .await?;
-
+        self.versions.mark_unchanged();
         let elected = self.election.acquire(LockKind::Latch).await?;
-        if self.assignments.borrow().worker != self.own_id {
-            // This member took over from standby. The write moves the mzxid of its znode to now, so
-            // that `current_workers` sees this task as the member's newest. Otherwise a member with
-            // too many tasks would keep a failing task, and give back a healthy one.
-            let zk = elected.session().until_answered();
-            zk.set(elected.term().path(), &self.own_id).await?;
-        }
-
         let Some((guard, stat)) = TaskGuard::load_task(elected, &self.paths).await? else {
-            wait_for_next_assignment(&mut self.assignments).await;
+            self.wait_for_next_version().await;
             return Ok(WorkEnd::Lost);
         };
 
         let task = guard.task().clone();
-        let is_changed = |new: &TaskAssignment| {
+        let is_changed = |new: &StoredTask| {
             new.stat.mzxid > stat.mzxid && (new.task != task || new.stat.czxid != stat.czxid)
+        };
+        let change = async {
+            while !is_changed(&self.versions.borrow_and_update()) {
+                self.wait_for_next_version().await;
+            }
         };
         tokio::select! {
             biased;
-            waited = self.wait_for_other_worker_or(is_changed) => {
-                waited.map(|()| WorkEnd::Lost)
-            }
+            () = change => Ok(WorkEnd::Lost),
             end = sender.offer_until_end(guard) => Ok(end),
         }
     }
 
-    /// Waits until another member that should work on the task is a candidate, or until the
-    /// assignment meets a condition.
-    async fn wait_for_other_worker_or(
-        &mut self,
-        is_met: impl Fn(&TaskAssignment) -> bool,
-    ) -> Result<()> {
-        let election = &self.election;
-        loop {
-            let assignment = self.assignments.borrow_and_update().clone();
-            if is_met(&assignment) {
-                return Ok(());
-            }
-
-            let is_queued = || async {
-                let candidates = election.participants().await?;
-                Ok(candidates.iter().any(|other| other.id == assignment.worker))
-            };
-            let queued = wait_for_children(&election.zk, &election.directory, is_queued);
-            tokio::select! {
-                biased;
-                () = wait_for_next_assignment(&mut self.assignments) => {}
-                queued = queued, if assignment.worker != self.own_id => return queued,
-            }
+    /// If the sender is gone, this task is about to be aborted.
+    async fn wait_for_next_version(&mut self) {
+        if self.versions.changed().await.is_err() {
+            pending().await
         }
-    }
-}
-
-/// Waits for the next assignment. If the sender is gone, this task is about to be aborted.
-async fn wait_for_next_assignment(assignments: &mut watch::Receiver<TaskAssignment>) {
-    if assignments.changed().await.is_err() {
-        pending().await
     }
 }

@@ -19,7 +19,8 @@ use crate::job::HandlerGuard;
 use crate::support::attempts::{Attempt, RetryExt, repeat};
 
 /// Determines which members of a [`TaskPool`](crate::TaskPool) stand by for a task, so that they
-/// can take it over.
+/// can take it over. A standby takes over only when the worker is no longer a member. A handler that
+/// fails, snoozes or returns restarts on its own member, as without a standby.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -28,9 +29,9 @@ pub enum Standby {
     /// for [`settle`](crate::tasks::TaskPoolOptions::settle).
     #[default]
     Cold,
-    /// One member. It takes over as soon as the worker is gone.
+    /// At least one member. It takes over as soon as the worker is gone.
     Warm,
-    /// All members. The next one takes over as soon as the worker is gone, even if several members
+    /// All members. One of them takes over as soon as the worker is gone, even if several members
     /// fail at the same time.
     Hot,
 }

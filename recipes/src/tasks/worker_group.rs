@@ -142,12 +142,17 @@ impl WorkerGroup {
             .iter()
             // A persistent znode belongs to no running process, so nobody would do its work.
             .filter(|node| node.stat().ephemeral_owner != 0)
-            .map(|node| match node.name().split_once('-') {
-                Some((_, id)) if self.has_kazoo_layout => id.to_owned(),
-                _ => node.name().to_owned(),
-            });
+            .map(|node| member_id(node.name(), self.has_kazoo_layout).to_owned());
         let mut ids = ids.collect::<Vec<_>>();
         ids.sort_unstable();
         ids.contains(&self.id).then_some(ids)
+    }
+}
+
+/// The id in the name of a member's znode.
+pub(super) fn member_id(name: &str, has_kazoo_layout: bool) -> &str {
+    match name.split_once('-') {
+        Some((_, id)) if has_kazoo_layout => id,
+        _ => name,
     }
 }
