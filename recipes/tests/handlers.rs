@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use zk_client::{CancellationToken, Client, ErrorKind};
 use zk_recipes::cron::{CronOptions, CronRun};
 use zk_recipes::election::{ElectionOptions, LeaderGuard};
@@ -111,6 +111,13 @@ impl CallSender {
 }
 
 impl Recipe {
+    fn first_member_path(self) -> &'static str {
+        match self {
+            Self::Partitions => "/recipe/party/first",
+            _ => "/recipe/members/first",
+        }
+    }
+
     /// Adds the one job or task. The other recipes always have work.
     async fn add_work(self, zk: &Client) {
         match self {
@@ -359,12 +366,45 @@ test_each!(
     a_delay_of_the_handler_replaces_the_backoff: Jobs, Latch, Selector, Partitions, Tasks
 );
 async fn a_delay_of_the_handler_replaces_the_backoff(recipe: Recipe) {
+    const DELAY: Duration = Duration::from_millis(700);
+    let (_server, [a]) = start_with_proxied_clients().await;
+    let (mut first, call) = Instance::start_first(recipe, &a.zk, LONG_GRACE).await;
+    let failed_at = Instant::now();
+    call.end_with(|| Err(JobError::retry_after(DELAY, "too many requests")));
+    first.next_call().await;
+    // A job's time is stored in whole milliseconds.
+    assert!(failed_at.elapsed() + Duration::from_millis(2) >= DELAY);
+}
+
+test_each!(tokio::test, a_shutdown_ends_a_delay: Jobs, Latch, Selector, Partitions, Tasks);
+async fn a_shutdown_ends_a_delay(recipe: Recipe) {
     let (_server, [a]) = start_with_proxied_clients().await;
     let (mut first, call) = Instance::start_first(recipe, &a.zk, LONG_GRACE).await;
     call.end_with(|| Err(JobError::retry_after(LONG_GRACE, "too many requests")));
     first.expect_no_call().await;
     first.shutdown.cancel();
     first.wait_for_return().await.unwrap();
+}
+
+test_each!(tokio::test, closing_the_client_ends_a_snooze);
+async fn closing_the_client_ends_a_snooze(recipe: Recipe) {
+    let (_server, [a]) = start_with_proxied_clients().await;
+    let (first, call) = Instance::start_first(recipe, &a.zk, LONG_GRACE).await;
+    call.end_with(|| Err(JobError::snooze(LONG_GRACE)));
+    sleep(HANDOVER_TIME).await;
+    assert!(a.zk.close(Duration::MAX).await.session_closed);
+    let error = first.wait_for_return().await.unwrap_err();
+    assert_eq!(error.kind(), Some(&ErrorKind::Closed), "{error}");
+}
+
+test_each!(tokio::test, a_leader_that_returns_at_once_leads_once_a_second: Latch, Selector);
+async fn a_leader_that_returns_at_once_leads_once_a_second(recipe: Recipe) {
+    let (_server, [a]) = start_with_proxied_clients().await;
+    let started_at = Instant::now();
+    let (mut first, call) = Instance::start_first(recipe, &a.zk, Duration::ZERO).await;
+    call.end_with(|| Ok(()));
+    first.next_call().await;
+    assert!(started_at.elapsed() >= Duration::from_secs(1));
 }
 
 test_each!(tokio::test, a_leader_that_ends_lets_the_next_lead: Latch, Selector);
@@ -385,10 +425,7 @@ test_each!(tokio::test, only_failures_decline_the_work: Partitions, Tasks);
 async fn only_failures_decline_the_work(recipe: Recipe) {
     let (_server, [a]) = start_with_proxied_clients().await;
     let (mut first, mut call) = Instance::start_first(recipe, &a.zk, Duration::ZERO).await;
-    let member = match recipe {
-        Recipe::Partitions => "/recipe/party/first",
-        _ => "/recipe/members/first",
-    };
+    let member = recipe.first_member_path();
     let (_, change) = a.zk.get(member).watched().await.unwrap();
     let started_at = Instant::now();
     for is_snooze in [false, false, true] {
@@ -406,6 +443,48 @@ async fn only_failures_decline_the_work(recipe: Recipe) {
         call = first.next_call().await;
     }
     assert_eq!(a.zk.get(member).await.unwrap().stat.version, 0);
+    call.end_with(|| Err("the disk is full".into()));
+    or_timeout(change).await.unwrap();
+}
+
+test_each!(tokio::test, a_minute_of_work_resets_the_failures: Partitions, Tasks);
+async fn a_minute_of_work_resets_the_failures(recipe: Recipe) {
+    let server = start_server_on_real_clock().await;
+    let a = ProxiedClient::connect(&server).await;
+    let (mut first, mut call) = Instance::start_first(recipe, &a.zk, Duration::ZERO).await;
+    let (_, change) =
+        a.zk.get(recipe.first_member_path())
+            .watched()
+            .await
+            .unwrap();
+    for run_secs in [0, 0, 61, 0] {
+        skip_time(Duration::from_secs(run_secs));
+        call.end_with(|| Err("the connection was reset".into()));
+        call = first.next_call().await;
+    }
+    let member = a.zk.get(recipe.first_member_path()).await.unwrap();
+    assert_eq!(member.stat.version, 0);
+    call.end_with(|| Err("the connection was reset".into()));
+    or_timeout(change).await.unwrap();
+}
+
+test_each!(tokio::test, a_long_delay_does_not_reset_the_failures: Partitions, Tasks);
+async fn a_long_delay_does_not_reset_the_failures(recipe: Recipe) {
+    const DELAY: Duration = Duration::from_secs(61);
+    let server = start_server_on_real_clock().await;
+    let a = ProxiedClient::connect(&server).await;
+    let (mut first, mut call) = Instance::start_first(recipe, &a.zk, Duration::ZERO).await;
+    let (_, change) =
+        a.zk.get(recipe.first_member_path())
+            .watched()
+            .await
+            .unwrap();
+    call.end_with(|| Err("the disk is full".into()));
+    call = first.next_call().await;
+    call.end_with(|| Err(JobError::retry_after(DELAY, "the disk is full")));
+    first.expect_no_call().await;
+    skip_time(DELAY);
+    let call = first.next_call().await;
     call.end_with(|| Err("the disk is full".into()));
     or_timeout(change).await.unwrap();
 }

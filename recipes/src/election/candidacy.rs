@@ -11,23 +11,27 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use tokio::time::sleep;
+use tokio::time::timeout;
 use tracing::{Span, info_span};
 use zk_client::Handle;
 
 use super::{ElectionOptions, LeaderGuard};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::guard::held_nodes::HeldNodes;
 use crate::guard::lock_metrics::record_lock_times;
 use crate::job::{
-    AttemptEnd, GuardedHandler, HandlerGuard, JobError, RestartBackoff, Shutdown,
-    release_after_handler,
+    AttemptEnd, GuardedHandler, HandlerGuard, JobError, RESTART_BACKOFF_MIN, RestartBackoff,
+    Shutdown, release_after_handler,
 };
 use crate::layout::LockKind;
 use crate::lock::lock_queue::LockQueue;
 use crate::resource::Resource;
 use crate::support::attempts::TaskBackoff;
 use crate::support::clock::now;
+
+/// After a handler has ended without an error, the candidate waits until this time has passed since
+/// its term began. A handler that returns at once would otherwise flood the servers with writes.
+const TERM_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// The znodes and the options with which one candidate takes part in an election.
 #[derive(Debug, Clone)]
@@ -76,14 +80,7 @@ impl Candidacy {
                 let started_at = now();
                 let handler = GuardedHandler::spawn(leader?, &mut handler);
                 let (end, held) = handler.wait_for_end(&shutdown).await;
-                pause = match end {
-                    AttemptEnd::Failed(error) => {
-                        let delay = error.advice.delay();
-                        delay.unwrap_or_else(|| backoff.next_pause(started_at))
-                    }
-                    _ => Duration::ZERO,
-                };
-                pause = pause.max(self.cooldown);
+                pause = choose_delay(&end, now() - started_at, &mut backoff).max(self.cooldown);
                 release_after_handler(held).await;
             }
             Ok(())
@@ -94,14 +91,37 @@ impl Candidacy {
 
     /// Waits for `pause`, and then for the leadership. Fails only if no attempt can succeed.
     async fn campaign(&self, pause: Duration) -> Result<LeaderGuard> {
-        sleep(pause).await;
         let lock_queue = &self.lock_queue;
+        if let Ok(error) = timeout(pause, wait_for_close(&lock_queue.zk)).await {
+            return Err(error);
+        }
         let mut backoff = TaskBackoff::new(&lock_queue.zk, &lock_queue.directory);
         loop {
             match record_lock_times("leader", lock_queue.acquire(self.kind)).await {
                 Ok(held) => return Ok(LeaderGuard(held)),
                 Err(error) => backoff.pause(error).await?,
             }
+        }
+    }
+}
+
+/// The time from the end of a handler that has run for `run_time` to the next campaign.
+fn choose_delay(end: &AttemptEnd, run_time: Duration, backoff: &mut RestartBackoff) -> Duration {
+    match end {
+        AttemptEnd::Failed(error) => match error.advice.delay() {
+            Some(delay) => delay.max(RESTART_BACKOFF_MIN),
+            None => backoff.next_pause(run_time),
+        },
+        _ => TERM_INTERVAL_MIN.saturating_sub(run_time),
+    }
+}
+
+/// Waits until the handle gets no further session.
+async fn wait_for_close(zk: &Handle) -> Error {
+    loop {
+        match zk.live_session().await {
+            Ok(session) => _ = session.ended().await,
+            Err(error) => return error.into(),
         }
     }
 }

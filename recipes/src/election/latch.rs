@@ -126,13 +126,13 @@ impl LeaderLatch {
     ///
     /// | The handler | Then the candidate |
     /// |---|---|
-    /// | returns `Ok` | campaigns again at once, behind the other candidates |
+    /// | returns `Ok` | campaigns again behind the others, from 1 s after its term began |
     /// | returns an error, or panics | logs it, and campaigns after a backoff of 50 ms to 10 s |
     /// | returns [`JobError::retry_after`] or [`JobError::snooze`] | campaigns after that delay |
-    /// | loses the leadership, or releases its guard | drops the handler, and campaigns again |
+    /// | loses the leadership, or releases its guard | drops the handler, and continues as for `Ok` |
     ///
     /// With a [`cooldown`](ElectionOptions::cooldown), the candidate waits at least that long in
-    /// each of these cases.
+    /// each of these cases. A delay of the handler counts as at least 50 ms.
     ///
     /// After the shutdown has begun, the handler can await [`stopping`](Term::stopping), and gets
     /// its [grace](ElectionOptions::shutdown_grace). This call returns at most 3 s after that,

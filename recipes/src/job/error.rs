@@ -37,7 +37,7 @@ use crate::error::BoxError;
 ///
 /// | The handler | A leader |
 /// |---|---|
-/// | returns `Ok` | campaigns again at once, behind the other candidates |
+/// | returns `Ok` | campaigns again behind the others, from 1 s after its term began |
 /// | fails or panics | lets the next candidate lead, and campaigns again after a backoff |
 /// | returns `retry_after` or `snooze` | campaigns again after that delay |
 ///
@@ -49,7 +49,8 @@ use crate::error::BoxError;
 /// | returns `snooze` | waits in the same way, and has not failed |
 ///
 /// The backoff of leaders, partitions and tasks grows from 50 ms to 10 s. A leader waits at least
-/// for its [`cooldown`](crate::election::ElectionOptions::cooldown), if it has one.
+/// for its [`cooldown`](crate::election::ElectionOptions::cooldown), if it has one. A partition or a
+/// task forgets its failures when its handler has run for a minute.
 ///
 /// # How a handler is stopped
 /// The recipe holds the work until the handler's task has ended, even if the handler drops its

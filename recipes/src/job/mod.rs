@@ -11,5 +11,5 @@ pub use error::JobError;
 pub(crate) use error::RetryAdvice;
 pub(crate) use guarded_handler::{GuardedHandler, HandlerGuard, release_after_handler};
 pub(crate) use handler_task::{AttemptEnd, HandlerTask, call_application};
-pub(crate) use restart_backoff::RestartBackoff;
+pub(crate) use restart_backoff::{HEALTHY_RUN_TIME, RESTART_BACKOFF_MIN, RestartBackoff};
 pub(crate) use shutdown::{SHUTDOWN_GRACE_DEFAULT, Shutdown};

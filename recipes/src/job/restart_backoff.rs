@@ -2,17 +2,14 @@
 
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use crate::support::attempts::doubled_pause;
-use crate::support::clock::now;
 
 /// The backoff grows within these limits.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+pub(crate) const RESTART_BACKOFF_MIN: Duration = Duration::from_millis(50);
+const RESTART_BACKOFF_MAX: Duration = Duration::from_secs(10);
 
-/// After work has run for this time, the backoff starts again from its minimum.
-const RESET_PAUSE_AFTER: Duration = Duration::from_secs(60);
+/// A handler that has run for this time was healthy, so its earlier failures no longer count.
+pub(crate) const HEALTHY_RUN_TIME: Duration = Duration::from_secs(60);
 
 /// The exponential backoff for a handler that has returned or failed, and will be restarted.
 #[derive(Debug)]
@@ -25,12 +22,12 @@ impl RestartBackoff {
         Self { restarts }
     }
 
-    /// Returns the backoff after work that has run since `started_at`.
-    pub(crate) fn next_pause(&mut self, started_at: Instant) -> Duration {
-        if now() - started_at > RESET_PAUSE_AFTER {
+    /// Returns the backoff after a handler that has run for `run_time`.
+    pub(crate) fn next_pause(&mut self, run_time: Duration) -> Duration {
+        if run_time >= HEALTHY_RUN_TIME {
             self.restarts = 0;
         }
-        let pause = doubled_pause(PAUSE_MIN, self.restarts, PAUSE_MAX);
+        let pause = doubled_pause(RESTART_BACKOFF_MIN, self.restarts, RESTART_BACKOFF_MAX);
         self.restarts = self.restarts.saturating_add(1);
         pause
     }

@@ -31,7 +31,8 @@ use crate::cache::znode_cache::{Snapshot, ZnodeCache};
 use crate::group::keep_alive::KeepAliveNode;
 use crate::support::clock::now;
 
-/// After this number of failures, another member gets the work.
+/// After this number of failures without a healthy run between them, another member gets the
+/// work.
 pub(super) const FAILURES_BEFORE_HANDOVER: u32 = 3;
 
 /// The maximum number of declines that wait for the next write of the member's znode.
@@ -108,6 +109,11 @@ impl FailureCounter {
             earlier_declines: declines.last_number(work),
             publisher,
         }
+    }
+
+    /// Forgets the failures, because the work has since been healthy on this member.
+    pub(super) const fn reset(&mut self) {
+        self.failures = 0;
     }
 
     /// Counts a failure, and declines the work if it has failed often enough.

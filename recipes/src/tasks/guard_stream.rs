@@ -8,16 +8,16 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use futures::{Stream, TryFutureExt, stream};
-use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use futures::{Stream, TryStreamExt, stream};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::{ErrorKind, Handle};
 
 use super::declines::FailureCounter;
 use crate::error::{Error, LossReason, Result};
 use crate::guard::term::{Recall, RecallTermOnDrop, Term};
-use crate::job::RestartBackoff;
+use crate::job::{HEALTHY_RUN_TIME, RestartBackoff};
 use crate::support::attempts::TaskBackoff;
 use crate::support::clock::now;
 
@@ -28,8 +28,8 @@ macro_rules! guard_stream {
             $(#[$doc])*
             ///
             /// If you drop a guard whose work is still yours, the stream offers the work again,
-            /// with exponential backoff from 50 ms to 10 s. After three such failures, the work is
-            /// offered to another member.
+            /// with exponential backoff from 50 ms to 10 s. Work that
+            /// [keeps failing](crate::Partitioner#failures) is offered to another member.
             ///
             /// If a server refuses a request, the member logs a warning and retries, and
             /// [`is_stale`](Self::is_stale) is true meanwhile. The stream ends with an error only
@@ -63,8 +63,16 @@ impl MemberHealth {
     }
 }
 
+/// A guard on its way to the application.
+pub(super) struct GuardOffer<G> {
+    pub(super) guard: G,
+    /// Takes the result of a handler, before the guard's release. Without a result, a release
+    /// counts as a failure.
+    pub(super) report: oneshot::Sender<WorkReport>,
+}
+
 /// Holds a guard until the stream takes it.
-type GuardSlot<G> = Mutex<Option<G>>;
+type GuardSlot<G> = Mutex<Option<GuardOffer<G>>>;
 
 /// The background task of a recipe that hands out guards.
 pub(super) trait Member: Send + 'static {
@@ -77,6 +85,18 @@ pub(super) trait Member: Send + 'static {
     fn run(self, sender: Arc<GuardSender<Self::Guard>>) -> impl Future<Output = Error> + Send;
 }
 
+/// Runs a member for an application that reads the guards itself. A recall ends a guard's term.
+pub(super) fn stream_guards<M: Member>(
+    zk: &Handle,
+    member: Result<M>,
+) -> (
+    impl Stream<Item = Result<M::Guard>> + use<M>,
+    Weak<MemberHealth>,
+) {
+    let (offers, health) = spawn_member(zk, member, Recall::EndTerm);
+    (offers.map_ok(|offer| offer.guard), health)
+}
+
 /// Runs a member until its stream is dropped or has returned an error. The stream skips guards
 /// that are already lost or recalled.
 pub(super) fn spawn_member<M: Member>(
@@ -84,7 +104,7 @@ pub(super) fn spawn_member<M: Member>(
     member: Result<M>,
     recall: Recall,
 ) -> (
-    impl Stream<Item = Result<M::Guard>> + use<M>,
+    impl Stream<Item = Result<GuardOffer<M::Guard>>> + use<M>,
     Weak<MemberHealth>,
 ) {
     let mut weak_health = Weak::new();
@@ -110,12 +130,12 @@ pub(super) fn spawn_member<M: Member>(
         Err(error) => Err(error),
     };
 
-    let guards = stream::try_unfold(receiver, |receiver| async move {
+    let offers = stream::try_unfold(receiver, |receiver| async move {
         let mut receiver = receiver?;
-        let guard = receiver.next_guard().await?;
-        Ok(Some((guard, Ok(receiver))))
+        let offer = receiver.next_offer().await?;
+        Ok(Some((offer, Ok(receiver))))
     });
-    (guards, weak_health)
+    (offers, weak_health)
 }
 
 /// The state of a stream. Dropping it stops the member.
@@ -126,15 +146,18 @@ struct GuardReceiver<G> {
 
 impl<G: Deref<Target = Term>> GuardReceiver<G> {
     /// An error is final: the caller must not call this again.
-    async fn next_guard(&mut self) -> Result<G> {
+    async fn next_offer(&mut self) -> Result<GuardOffer<G>> {
         while let Some(slot) = self.slots.recv().await {
             let Some(slot) = slot?.upgrade() else {
                 // The member has withdrawn the offer.
                 continue;
             };
-            let guard = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
-            if let Some(guard) = guard.filter(|guard| guard.is_held() && !guard.is_end_planned()) {
-                return Ok(guard);
+            let offer = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+            if let Some(offer) = offer
+                && offer.guard.is_held()
+                && !offer.guard.is_end_planned()
+            {
+                return Ok(offer);
             }
         }
         let member_task = &mut self.member_task;
@@ -161,8 +184,8 @@ pub(super) enum WorkEnd {
     Lost,
 }
 
-impl From<LossReason> for WorkEnd {
-    fn from(reason: LossReason) -> Self {
+impl From<&LossReason> for WorkEnd {
+    fn from(reason: &LossReason) -> Self {
         match reason {
             LossReason::Released => Self::Failed,
             _ => Self::Lost,
@@ -170,35 +193,63 @@ impl From<LossReason> for WorkEnd {
     }
 }
 
+/// The end of one offer, and how long the application has worked.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct WorkReport {
+    pub(super) end: WorkEnd,
+    /// This includes no wait for the lock, and no delay that a handler has asked for.
+    pub(super) run_time: Duration,
+}
+
+impl WorkReport {
+    /// The report for work that has no handler, and whose term has ended for `reason`.
+    pub(super) fn of_term(reason: &LossReason, started_at: Instant) -> Self {
+        Self {
+            end: reason.into(),
+            run_time: now() - started_at,
+        }
+    }
+}
+
 impl<G: Deref<Target = Term>> GuardSender<G> {
     /// Offers a guard to the stream until the result is dropped.
     pub(super) async fn offer(&self, guard: G) -> Arc<GuardSlot<G>> {
-        let slot = Arc::new(Mutex::new(Some(guard)));
-        let _has_stream = self.slots.send(Ok(Arc::downgrade(&slot))).await;
-        slot
+        let (report, _unread) = oneshot::channel();
+        self.send_offer(GuardOffer { guard, report }).await
     }
 
     /// Offers a guard, and waits for the end of its term. Dropping the future recalls the guard.
-    pub(super) async fn offer_until_end(&self, guard: G) -> WorkEnd {
+    pub(super) async fn offer_until_end(&self, guard: G) -> WorkReport {
+        let offered_at = now();
         let term = guard.observe();
         let _recall = RecallTermOnDrop::new(&guard, self.recall);
-        let _slot = term.run(self.offer(guard)).await;
-        match term.ended().await.reason {
-            LossReason::Released if term.is_end_planned() => WorkEnd::Finished,
-            reason => reason.into(),
+        let (report, mut reported) = oneshot::channel();
+        let _slot = term
+            .run(self.send_offer(GuardOffer { guard, report }))
+            .await;
+        let reason = term.ended().await.reason;
+        match reported.try_recv() {
+            Ok(report) => report,
+            Err(_) => WorkReport::of_term(&reason, offered_at),
         }
+    }
+
+    async fn send_offer(&self, offer: GuardOffer<G>) -> Arc<GuardSlot<G>> {
+        let slot = Arc::new(Mutex::new(Some(offer)));
+        let _has_stream = self.slots.send(Ok(Arc::downgrade(&slot))).await;
+        slot
     }
 
     /// Calls `attempt` in a loop. Each call offers the work at `path` once, and returns why that
     /// offer has ended. A backoff follows an error, and also follows when the application gives
     /// back the work. `counter` counts the failures that might not happen on another member.
-    pub(super) async fn repeat<F, E: Into<WorkEnd>>(
+    pub(super) async fn repeat<F>(
         &self,
         path: &str,
         mut counter: Option<FailureCounter>,
         mut attempt: impl FnMut() -> F,
     ) where
-        F: Future<Output = Result<E>>,
+        F: Future<Output = Result<WorkReport>>,
     {
         let mut backoff = TaskBackoff::new(&self.zk, path);
         // Work that fails on all members moves among them more and more slowly.
@@ -209,8 +260,7 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
         // While this is set, the stream is stale.
         let mut failure = None;
         loop {
-            let started_at = now();
-            let mut running = pin!(attempt().map_ok(E::into));
+            let mut running = pin!(attempt());
             let early_end = timeout(RECOVERED_AFTER, &mut running).await;
             drop(failure.take());
             let end = match early_end {
@@ -218,19 +268,12 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
                 Err(_) => running.await,
             };
 
-            let is_local_failure = match &end {
-                Ok(end) => *end == WorkEnd::Failed,
-                Err(error) => error.kind() == Some(&ErrorKind::NoAuth),
-            };
-            if is_local_failure && let Some(counter) = &mut counter {
-                counter.on_failure().await;
+            if let Some(counter) = &mut counter {
+                count_failure(counter, &end).await;
             }
-
             match end {
-                Ok(WorkEnd::Failed | WorkEnd::Finished) => {
-                    sleep(restart_backoff.next_pause(started_at)).await;
-                }
-                Ok(WorkEnd::Lost) => {}
+                Ok(report) if report.end == WorkEnd::Lost => {}
+                Ok(report) => sleep(restart_backoff.next_pause(report.run_time)).await,
                 Err(error) => {
                     failure = Some(Arc::clone(&self.health.failures));
                     if let Err(error) = backoff.pause(error).await {
@@ -240,6 +283,23 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
                 }
             }
         }
+    }
+}
+
+/// Counts the end of an offer if it is a failure that might not happen on another member.
+async fn count_failure(counter: &mut FailureCounter, end: &Result<WorkReport>) {
+    if end
+        .as_ref()
+        .is_ok_and(|report| report.run_time >= HEALTHY_RUN_TIME)
+    {
+        counter.reset();
+    }
+    let is_local_failure = match end {
+        Ok(report) => report.end == WorkEnd::Failed,
+        Err(error) => error.kind() == Some(&ErrorKind::NoAuth),
+    };
+    if is_local_failure {
+        counter.on_failure().await;
     }
 }
 

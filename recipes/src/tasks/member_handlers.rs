@@ -1,21 +1,23 @@
 //! Runs a handler for each partition or task of a member.
 //!
 //! This reads the same stream of guards as an application that calls `join`. The member restarts
-//! and declines the work, so a handler's result decides only how its guard is released.
+//! and declines the work, so this only reports each handler's result, and releases its guard.
 
 use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 use zk_client::Handle;
 
-use super::guard_stream::{Member, spawn_member};
+use super::guard_stream::{GuardOffer, Member, WorkEnd, WorkReport, spawn_member};
 use crate::error::Result;
 use crate::guard::term::Recall;
 use crate::job::{
     AttemptEnd, GuardedHandler, HandlerGuard, JobError, Shutdown, release_after_handler,
 };
+use crate::support::clock::now;
 
 /// Runs the handlers of a member until the shutdown, or until the membership fails for good. Then
 /// stops the handlers.
@@ -40,10 +42,10 @@ where
                 biased;
                 () = shutdown.token.cancelled() => break,
                 Some(()) = running.next() => {}
-                Some(guard) = guards.next() => match guard {
-                    Ok(guard) => {
+                Some(offer) = guards.next() => match offer {
+                    Ok(GuardOffer { guard, report }) => {
                         let handler = GuardedHandler::spawn(guard, &mut handler);
-                        running.push(release_after_end(handler, &shutdown).boxed());
+                        running.push(release_after_end(handler, report, &shutdown).boxed());
                     }
                     // Stop the handlers as for a shutdown. Even if another client has taken the id,
                     // this member still holds their locks.
@@ -63,23 +65,28 @@ where
     membership.and(stopped)
 }
 
-/// Waits for the end of a handler, and releases its guard. The member counts each release as a
-/// failure unless `plan_end` was called, so this calls it after a success or a snooze.
-async fn release_after_end(handler: GuardedHandler, shutdown: &Shutdown) {
-    let (end, held) = handler.wait_for_end(shutdown).await;
-    let term = held.term();
-    match end {
-        AttemptEnd::Done => term.plan_end(),
-        AttemptEnd::Failed(error) => {
-            // The guard is kept for the delay, because the division may move work without a holder.
-            if let Some(delay) = error.advice.delay() {
-                let _stopping = timeout(delay, term.stopping()).await;
-            }
-            if error.is_snooze() {
-                term.plan_end();
-            }
-        }
-        AttemptEnd::Lost(_) | AttemptEnd::Interrupted => {}
+/// Waits for the end of a handler, reports it to the member, and releases the guard.
+async fn release_after_end(
+    handler: GuardedHandler,
+    report: oneshot::Sender<WorkReport>,
+    shutdown: &Shutdown,
+) {
+    let started_at = now();
+    let (attempt_end, held) = handler.wait_for_end(shutdown).await;
+    let run_time = now() - started_at;
+    let end = match &attempt_end {
+        AttemptEnd::Failed(error) if !error.is_snooze() => WorkEnd::Failed,
+        AttemptEnd::Done | AttemptEnd::Failed(_) => WorkEnd::Finished,
+        AttemptEnd::Lost(lost) => WorkEnd::from(&lost.reason),
+        AttemptEnd::Interrupted => WorkEnd::Lost,
+    };
+    // After a recall, the member no longer waits for the report.
+    let _is_awaited = report.send(WorkReport { end, run_time });
+    // The guard is kept for the delay, because the division may move work without a holder.
+    if let AttemptEnd::Failed(error) = attempt_end
+        && let Some(delay) = error.advice.delay()
+    {
+        let _stopping = timeout(delay, held.term().stopping()).await;
     }
     release_after_handler(held).await;
 }

@@ -27,14 +27,13 @@ use zk_client::{AsHandle, Handle};
 
 use super::assignment::{assign_evenly, assign_round_robin};
 use super::declines::FailureCounter;
-use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
+use super::guard_stream::{GuardSender, Member, guard_stream, stream_guards};
 use super::member_handlers::run_handlers;
 use super::member_record::ItemsDigest;
 use super::worker_group::WorkerGroup;
 use crate::error::{Error, Result};
 use crate::guard::guard;
 use crate::guard::held_nodes::HeldNodes;
-use crate::guard::term::Recall;
 use crate::job::{HandlerGuard, JobError};
 use crate::layout::{Layout, LockKind, child_path};
 use crate::lock::lock_queue::LockQueue;
@@ -107,6 +106,10 @@ options! {
 /// division becomes uneven. If the item returns and fails again within an hour, the next decline
 /// lasts twice as long, up to a day. If all members have declined an item, they take turns, with
 /// exponential backoff.
+///
+/// The count begins again when a handler has run for a minute. The wait for the item, and a delay
+/// that the handler has asked for, are no part of that minute. So only work that keeps failing
+/// within a minute leaves its member.
 ///
 /// An outage that affects all members, such as one of a shared database, makes all of them decline
 /// their items. If the outage lasts up to a minute, the division is even again within two minutes
@@ -227,7 +230,7 @@ impl Partitioner {
     /// The lower level of [`run`](Self::run): joins as a member until the returned value is
     /// dropped. If the path, the id or an item is invalid, the stream returns an error.
     pub fn join(&self, id: &str) -> Partitions {
-        let (guards, health) = spawn_member(&self.zk, self.start_member(id), Recall::EndTerm);
+        let (guards, health) = stream_guards(&self.zk, self.start_member(id));
         Partitions::new(guards, health)
     }
 

@@ -17,12 +17,11 @@ use serde_json::json;
 use zk_client::__private::AclRule;
 use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, Txn, TxnResult};
 
-use super::guard_stream::{guard_stream, spawn_member};
+use super::guard_stream::{guard_stream, stream_guards};
 use super::member_handlers::run_handlers;
 use super::pool_member::PoolMember;
 use super::task::{Task, TaskGuard, TaskPaths};
 use crate::error::{Error, Result, is_applied, is_write_conflict};
-use crate::guard::term::Recall;
 use crate::job::JobError;
 use crate::layout::child_path;
 use crate::layout::json::set_fields;
@@ -337,7 +336,7 @@ impl TaskPool {
     /// The lower level of [`run`](Self::run): joins as a member until the returned value is
     /// dropped. If the path or the id is invalid, the stream returns an error.
     pub fn join(&self, id: &str) -> Tasks {
-        let (guards, health) = spawn_member(&self.zk, PoolMember::start(self, id), Recall::EndTerm);
+        let (guards, health) = stream_guards(&self.zk, PoolMember::start(self, id));
         Tasks::new(guards, health)
     }
 

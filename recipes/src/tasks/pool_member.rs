@@ -29,16 +29,17 @@ use zk_client::Stat;
 
 use super::TaskPool;
 use super::declines::Declines;
-use super::guard_stream::{GuardSender, Member, WorkEnd};
+use super::guard_stream::{GuardSender, Member, WorkReport};
 use super::pool_division::PoolDivision;
 use super::task::{Standby, Task, TaskGuard, TaskPaths};
 use super::worker_group::WorkerGroup;
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
-use crate::error::{Error, Result};
+use crate::error::{Error, LossReason, Result};
 use crate::layout::LockKind;
 use crate::lock::lock_queue::LockQueue;
 use crate::support::arguments::check_path;
 use crate::support::attempts::RetryExt;
+use crate::support::clock::now;
 
 /// A task as its znode has it.
 #[derive(Debug, Clone, PartialEq)]
@@ -284,14 +285,15 @@ struct TaskCandidate {
 
 impl TaskCandidate {
     /// Wins the election, and offers the task for one term.
-    async fn offer_task(mut self, sender: &GuardSender<TaskGuard>) -> Result<WorkEnd> {
+    async fn offer_task(mut self, sender: &GuardSender<TaskGuard>) -> Result<WorkReport> {
         self.versions.mark_unchanged();
         let elected = self.election.acquire(LockKind::Latch).await?;
         let Some((guard, stat)) = TaskGuard::load_task(elected, &self.paths).await? else {
             self.wait_for_next_version().await;
-            return Ok(WorkEnd::Lost);
+            return Ok(WorkReport::of_term(&LossReason::Recalled, now()));
         };
 
+        let offered_at = now();
         let task = guard.task().clone();
         let is_changed = |new: &StoredTask| {
             new.stat.mzxid > stat.mzxid && (new.task != task || new.stat.czxid != stat.czxid)
@@ -303,7 +305,7 @@ impl TaskCandidate {
         };
         tokio::select! {
             biased;
-            () = change => Ok(WorkEnd::Lost),
+            () = change => Ok(WorkReport::of_term(&LossReason::Recalled, offered_at)),
             end = sender.offer_until_end(guard) => Ok(end),
         }
     }

@@ -36,7 +36,7 @@ use zk_client::__private::AclRule;
 use zk_client::{AsHandle, Bytes, CodecError, ErrorKind, Handle, IntoData, Node};
 
 use super::declines::FAILURES_BEFORE_HANDOVER;
-use super::guard_stream::{GuardSender, Member, guard_stream, spawn_member};
+use super::guard_stream::{GuardSender, Member, WorkReport, guard_stream, stream_guards};
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
 use crate::error::{Error, LossReason, Result, is_write_conflict};
 use crate::guard::held_nodes::HeldNodes;
@@ -253,7 +253,7 @@ impl TwoPhaseCommit {
     /// Votes for a site until the returned value is dropped. If several clients join for the same
     /// site, one of them votes and the others stand by.
     pub fn join(&self, site: &str) -> Proposals {
-        let (guards, health) = spawn_member(&self.zk, self.start_voter(site), Recall::EndTerm);
+        let (guards, health) = stream_guards(&self.zk, self.start_voter(site));
         Proposals::new(guards, health)
     }
 
@@ -547,8 +547,9 @@ impl Member for SiteVoter {
 
 impl SiteVoter {
     /// Wins the election of the site, and offers its proposals for one term.
-    async fn lead_site(mut self, sender: Arc<GuardSender<Proposal>>) -> Result<LossReason> {
+    async fn lead_site(mut self, sender: Arc<GuardSender<Proposal>>) -> Result<WorkReport> {
         let elected = Arc::new(self.election.acquire(LockKind::Latch).await?);
+        let started_at = now();
         let recall = RecallTermOnDrop::new(elected.term(), Recall::EndTerm);
         self.commit.zk = elected.session().until_answered();
         let leader = Arc::new(SiteLeader {
@@ -560,7 +561,7 @@ impl SiteVoter {
         });
         match elected.term().run(leader.deliver_proposals()).await {
             Ok(resigned) => resigned?,
-            Err(lost) => return Ok(lost.reason),
+            Err(lost) => return Ok(WorkReport::of_term(&lost.reason, started_at)),
         }
 
         // No other client may get a recalled proposal before the application has dropped it.
@@ -570,7 +571,7 @@ impl SiteVoter {
         session_end
             .run_until_cancelled(leader.open_offers.wait())
             .await;
-        Ok(LossReason::Released)
+        Ok(WorkReport::of_term(&LossReason::Released, started_at))
     }
 }
 
@@ -652,7 +653,8 @@ impl SiteLeader {
         id: &str,
         failures: u32,
         start_next: Option<DropGuard>,
-    ) -> Result<LossReason> {
+    ) -> Result<WorkReport> {
+        let started_at = now();
         let SiteVoter { commit, site, .. } = &self.voter;
         let zk = &commit.zk;
         let path = commit.proposal_path(id);
@@ -666,7 +668,7 @@ impl SiteLeader {
                 zk.delete(entry).optional().await?;
                 warn!(path, "ignoring a proposal that was deleted");
             }
-            return Ok(LossReason::Released);
+            return Ok(WorkReport::of_term(&LossReason::Released, started_at));
         }
 
         if self.should_resign(failures).await? {
@@ -675,7 +677,7 @@ impl SiteLeader {
                 site, "the proposal keeps failing; leaving the site to another client"
             );
             self.resignation.cancel();
-            return Ok(LossReason::Released);
+            return Ok(WorkReport::of_term(&LossReason::Released, started_at));
         }
 
         vote?;
@@ -694,7 +696,7 @@ impl SiteLeader {
         let _slot = self.sender.offer(proposal).await;
         drop(start_next);
         dropped.cancelled().await;
-        Ok(LossReason::Released)
+        Ok(WorkReport::of_term(&LossReason::Released, started_at))
     }
 
     /// Whether to hand the site over to a client on standby. That recalls all proposals, so the
