@@ -271,7 +271,7 @@ async fn a_shutdown_hands_the_run_over_without_using_up_an_attempt() {
     let (first, [instance, _second]) = fleet.start_due_job(&a.zk, &b.zk).await;
     instance.stop().await;
     let second = fleet.next().await;
-    assert_eq!((second.host, second.run.attempt()), ("b", 2));
+    assert_eq!((second.host, second.run.attempt()), ("b", 1));
     assert!(!first.run.is_held());
 }
 
@@ -286,7 +286,7 @@ async fn an_error_after_the_request_to_stop_uses_no_attempt() {
     first.run.commit(a.zk.txn()).await.unwrap();
     first.end(Err("the report is incomplete".into()));
     let second = fleet.next().await;
-    assert_eq!((second.host, second.run.attempt()), ("b", 2));
+    assert_eq!((second.host, second.run.attempt()), ("b", 1));
 }
 
 #[tokio::test]

@@ -28,8 +28,9 @@ zk runs until it receives a signal, and waits for the servers without a time lim
 signal that is ignored at the start stays ignored, as with nohup. An exit code other than 0 fails
 the attempt. After a signal, the command has --grace to end, and another machine retries the run,
 whatever the exit code is. That also happens after a crash. ZK_SCHEDULED_AT is the scheduled time,
-such as 2030-01-31T02:30:00Z, and ZK_ATTEMPT counts the attempts for this time from 1. zk get PATH
-shows the last run and the next time. In all other respects, a run holds a lock as with zk lock:";
+such as 2030-01-31T02:30:00Z, and ZK_ATTEMPT counts the attempts for this time from 1. It grows
+after a failure or a crash, but not after a signal. zk get PATH shows the last run and the next
+time. In all other respects, a run holds a lock as with zk lock:";
 
 /// Options of `cron`.
 #[derive(Debug, Args)]

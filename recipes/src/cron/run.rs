@@ -47,10 +47,9 @@ impl CronRun {
         self.due.scheduled_at
     }
 
-    /// The number of this attempt in the whole fleet, from 1. It grows with each call of the
-    /// handler for this run, also after a snooze or a shutdown, unlike
-    /// [`Job::attempt`](crate::Job::attempt). Those calls are not failures, so the number can
-    /// exceed [`max_attempts`](super::CronOptions::max_attempts).
+    /// The number of this attempt in the whole fleet, from 1. It grows only after a failed attempt,
+    /// and not after a snooze or a shutdown. So the last attempt has the number
+    /// [`max_attempts`](super::CronOptions::max_attempts).
     #[must_use]
     pub const fn attempt(&self) -> u32 {
         self.due.attempt

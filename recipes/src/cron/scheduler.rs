@@ -279,7 +279,7 @@ impl RunningAttempt {
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        if due.attempt == 1 {
+        if !due.is_retry {
             let wait = node.time().duration_since(due.scheduled_at);
             record_wait(&leader.job.path, wait.unwrap_or_default());
         }

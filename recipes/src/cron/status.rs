@@ -58,7 +58,7 @@ pub struct LastRun {
     pub scheduled_at: SystemTime,
     /// The instance that has made the attempt.
     pub host: String,
-    /// The number of the attempt, from 1.
+    /// The number of the attempt, from 1. It grows only after a failed attempt.
     pub attempt: u32,
     /// The state of the run.
     pub result: RunResult,
@@ -70,10 +70,10 @@ pub struct LastRun {
     /// When the next attempt is due, if the result is [`RunResult::Retrying`].
     #[serde(default, with = "humantime_serde")]
     pub retry_at: Option<SystemTime>,
-    /// The attempts that a shutdown has stopped, or that have snoozed. They do not count as
-    /// failures.
+    /// Whether the attempt has snoozed, or a shutdown has stopped it. The attempt has then not
+    /// failed, so the retry has the same number.
     #[serde(default)]
-    interruptions: u32,
+    postponed: bool,
 }
 
 /// The state of a [`LastRun`].
@@ -100,6 +100,8 @@ pub enum RunResult {
 pub(super) struct DueAttempt {
     pub(super) scheduled_at: SystemTime,
     pub(super) attempt: u32,
+    /// Whether the run has begun before. After a snooze, the number does not show that.
+    pub(super) is_retry: bool,
 }
 
 impl CronStatus {
@@ -114,13 +116,15 @@ impl CronStatus {
     ) -> Option<DueAttempt> {
         self.fail_abandoned_attempt(options, now);
         self.adopt_schedule(schedule, now);
-        let run = match self.take_due_time(schedule, options, now) {
+        let due_time = self.take_due_time(schedule, options, now);
+        let run = match due_time {
             Some(scheduled_at) => LastRun::begin(scheduled_at, host),
             None => self.last_run.as_ref()?.begin_due_retry(host, now)?,
         };
         let due = DueAttempt {
             scheduled_at: run.scheduled_at,
             attempt: run.attempt,
+            is_retry: due_time.is_none(),
         };
         self.last_run = Some(run);
         Some(due)
@@ -153,9 +157,7 @@ impl CronStatus {
         if let Some(run) = self.running_attempt() {
             run.duration = duration;
             run.error = Some(error.to_string().chars().take(ERROR_CHARS_MAX).collect());
-            if let RetryAdvice::Snooze(_) = error.advice {
-                run.interruptions = run.interruptions.saturating_add(1);
-            }
+            run.postponed = error.is_snooze();
             let pause = run.pause_after_failure(error.advice, options);
             run.set_retry(pause.map(|pause| now + pause.min(DURATION_MAX)));
         }
@@ -166,7 +168,7 @@ impl CronStatus {
         if let Some(run) = self.running_attempt() {
             run.duration = Some(duration);
             run.error = Some("a shutdown has interrupted the attempt".to_owned());
-            run.interruptions = run.interruptions.saturating_add(1);
+            run.postponed = true;
             run.set_retry(Some(now));
         }
     }
@@ -247,29 +249,27 @@ impl LastRun {
             duration: None,
             error: None,
             retry_at: None,
-            interruptions: 0,
+            postponed: false,
         }
     }
 
     fn begin_due_retry(&self, host: &str, now: SystemTime) -> Option<Self> {
         (self.retry_at? <= now).then(|| Self {
-            attempt: self.attempt.saturating_add(1),
-            interruptions: self.interruptions,
+            attempt: self.attempt.saturating_add(u32::from(!self.postponed)),
             ..Self::begin(self.scheduled_at, host)
         })
     }
 
     /// Returns `None` if the attempt that has failed was the last one.
     fn pause_after_failure(&self, advice: RetryAdvice, options: &CronOptions) -> Option<Duration> {
-        let failures = self.attempt.saturating_sub(self.interruptions);
         match advice {
             RetryAdvice::Snooze(delay) => Some(delay),
-            _ if failures >= options.max_attempts => None,
+            _ if self.attempt >= options.max_attempts => None,
             RetryAdvice::Never => None,
             RetryAdvice::After(delay) => Some(delay),
             RetryAdvice::AfterUsualPause => Some(doubled_pause(
                 options.backoff,
-                failures.saturating_sub(1),
+                self.attempt.saturating_sub(1),
                 RETRY_PAUSE_MAX,
             )),
         }

@@ -37,8 +37,7 @@ impl<T> Job<T> {
     }
 
     /// The number of this attempt in the whole fleet, from 1. It grows only after a failed attempt,
-    /// and not after a snooze or a shutdown, unlike
-    /// [`CronRun::attempt`](crate::cron::CronRun::attempt).
+    /// and not after a snooze or a shutdown.
     #[must_use]
     pub const fn attempt(&self) -> u32 {
         self.attempt

@@ -100,7 +100,7 @@ async fn an_interrupted_run_moves_if_its_command_exits_with_zero_or_ignores_the_
         terminate(&first);
         assert_eq!(wait_for_output(first).await.code, Some(128 + 15));
         let (_second, mut output) = start_cron(&server, "@every 99years", "echo $ZK_ATTEMPT");
-        assert_eq!(next_line(&mut output).await, "2");
+        assert_eq!(next_line(&mut output).await, "1");
     }
 }
 

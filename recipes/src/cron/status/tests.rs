@@ -80,11 +80,11 @@ fn the_pauses_grow_until_the_third_attempt_has_failed() {
 #[test]
 fn crashes_count_as_attempts_and_shutdowns_do_not() {
     let mut fleet = Fleet::hourly(CronOptions::default());
-    for attempt in 1..=5 {
-        assert_eq!(fleet.wait_for_attempt().1, attempt);
+    for _shutdown in 0..5 {
+        assert_eq!(fleet.wait_for_attempt().1, 1);
         fleet.status.interrupt(fleet.now, SECOND);
     }
-    for attempt in 6..=8 {
+    for attempt in 1..=3 {
         assert_eq!(fleet.elect_next_instance(), Some((fleet.now, attempt)));
     }
     assert_eq!(fleet.elect_next_instance(), None);
@@ -108,14 +108,18 @@ fn a_handler_can_name_the_pause_or_give_up() {
 
 #[test]
 fn a_run_that_snoozes_uses_no_attempt() {
-    let mut fleet = Fleet::hourly(CronOptions::default().max_attempts(1));
-    let (time, _) = fleet.wait_for_attempt();
-    for number in [2, 3] {
-        fleet.fail(JobError::snooze(SECOND));
-        assert_eq!(fleet.wait_for_attempt(), (time, number));
+    let mut fleet = Fleet::hourly(CronOptions::default().max_attempts(2));
+    let mut time = UNIX_EPOCH + HOUR;
+    for attempt in [1, 2] {
+        for _snooze in 0..2 {
+            assert_eq!(fleet.wait_for_attempt(), (UNIX_EPOCH + HOUR, attempt));
+            fleet.fail(JobError::snooze(SECOND));
+        }
+        assert_eq!(fleet.wait_for_attempt(), (UNIX_EPOCH + HOUR, attempt));
+        assert_eq!(fleet.now, time + 2 * SECOND);
+        fleet.fail("broken");
+        time = fleet.now + fleet.options.backoff;
     }
-    assert_eq!(fleet.now, time + 2 * SECOND);
-    fleet.fail("broken");
     assert_eq!(fleet.result(), RunResult::Failed);
 }
 

@@ -1,5 +1,6 @@
 //! R15: a scheduled time is completed at most once and not early, and its attempts are recorded.
-//! A time is left out only if a later one is due, or if the schedule changes.
+//! A time is left out only if a later one is due, or if the schedule changes. The number of an
+//! attempt grows after each failure, and only then.
 
 use std::time::{Duration, SystemTime};
 
@@ -89,11 +90,21 @@ fn may_follow(previous: Option<&LastRun>, next: Option<&LastRun>) -> bool {
     let is_over = matches!(previous.result, RunResult::Succeeded | RunResult::Failed);
     if next.scheduled_at != previous.scheduled_at {
         next.scheduled_at > previous.scheduled_at && next.attempt == 1
-    } else if is_over {
+    } else if is_over || next == previous {
         next == previous
     } else {
-        (previous.attempt..=previous.attempt + 1).contains(&next.attempt)
+        let follows_failure = next.result == RunResult::Running && !is_postponed(previous);
+        next.attempt == previous.attempt + u32::from(follows_failure)
     }
+}
+
+/// Whether the attempt has ended without a failure. This reads the error and not the recipe's own
+/// flag, so that the check also finds a wrong flag.
+fn is_postponed(run: &LastRun) -> bool {
+    matches!(
+        run.error.as_deref(),
+        Some("a shutdown has interrupted the attempt" | "the handler has snoozed the job")
+    )
 }
 
 /// Whether a write moves the next time beyond a time that should run. The caller has checked that a
