@@ -35,7 +35,7 @@ use crate::error::{Error, LossReason, Result};
 use crate::fencing_token::FencingToken;
 use crate::guard::term::{EndTermOnDrop, LossPolicy, NodeTerm, Term};
 use crate::job::metrics::{record_attempt, record_last_success, record_wait};
-use crate::job::{AttemptEnd, HandlerTask, JobError, Shutdown};
+use crate::job::{AttemptEnd, HandlerResult, HandlerTask, JobError, Shutdown};
 use crate::layout::{CRON_ELECTION, child_path};
 use crate::lock::options::LockOptions;
 use crate::queue::consumer::on_task_failure;
@@ -312,7 +312,11 @@ impl RunningAttempt {
 
         let duration = node.age();
         let recorded = leader.record_end(&end, node, duration).await;
-        record_attempt(&leader.job.path, metric_label(&end, &recorded), duration);
+        record_attempt(
+            &leader.job.path,
+            to_handler_result(&end, &recorded),
+            duration,
+        );
         if !matches!(recorded, Ok(Some(RunResult::Succeeded))) {
             leader.resign();
         }
@@ -343,14 +347,17 @@ fn attempt_span(due: DueAttempt, node: &JobNode) -> Span {
     )
 }
 
-/// The label `result`, with the values that the jobs of a queue have.
-const fn metric_label(end: &AttemptEnd, recorded: &Result<Option<RunResult>>) -> &'static str {
+/// The result that a job of a queue would have after the same end.
+const fn to_handler_result(
+    end: &AttemptEnd,
+    recorded: &Result<Option<RunResult>>,
+) -> HandlerResult {
     match (end, recorded) {
-        (_, Ok(Some(RunResult::Succeeded))) => "done",
-        (AttemptEnd::Interrupted, Ok(_)) => "interrupted",
-        (AttemptEnd::Failed(error), Ok(Some(_))) if error.is_snooze() => "snoozed",
-        (_, Ok(Some(RunResult::Retrying))) => "failed",
-        (_, Ok(Some(RunResult::Failed))) => "dead",
-        _ => "lost",
+        (_, Ok(Some(RunResult::Succeeded))) => HandlerResult::Done,
+        (AttemptEnd::Interrupted, Ok(_)) => HandlerResult::Interrupted,
+        (AttemptEnd::Failed(error), Ok(Some(_))) if error.is_snooze() => HandlerResult::Snoozed,
+        (_, Ok(Some(RunResult::Retrying))) => HandlerResult::Failed,
+        (_, Ok(Some(RunResult::Failed))) => HandlerResult::Dead,
+        _ => HandlerResult::Lost,
     }
 }

@@ -6,6 +6,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use super::HandlerResult;
+
 /// Records how long a job had been due when an attempt began.
 pub(crate) fn record_wait(path: &str, wait: Duration) {
     #[cfg(feature = "metrics")]
@@ -13,10 +15,13 @@ pub(crate) fn record_wait(path: &str, wait: Duration) {
 }
 
 /// Counts an attempt, and records how long its handler has run.
-pub(crate) fn record_attempt(path: &str, result: &'static str, duration: Duration) {
+pub(crate) fn record_attempt(path: &str, result: HandlerResult, duration: Duration) {
     #[cfg(feature = "metrics")]
     {
-        let labels = [("path", path.to_owned()), ("result", result.to_owned())];
+        let labels = [
+            ("path", path.to_owned()),
+            ("result", result.label().to_owned()),
+        ];
         metrics::counter!("zk_recipes_jobs_total", &labels).increment(1);
         metrics::histogram!("zk_recipes_job_seconds", "path" => path.to_owned()).record(duration);
     }

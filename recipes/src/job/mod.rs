@@ -2,6 +2,7 @@
 
 mod error;
 mod guarded_handler;
+mod handler_result;
 mod handler_task;
 pub(crate) mod metrics;
 mod restart_backoff;
@@ -10,6 +11,7 @@ mod shutdown;
 pub use error::JobError;
 pub(crate) use error::RetryAdvice;
 pub(crate) use guarded_handler::{GuardedHandler, HandlerGuard, release_after_handler};
+pub(crate) use handler_result::HandlerResult;
 pub(crate) use handler_task::{AttemptEnd, HandlerTask, call_application};
 pub(crate) use restart_backoff::{HEALTHY_RUN_TIME, RESTART_BACKOFF_MIN, RestartBackoff};
 pub(crate) use shutdown::{SHUTDOWN_GRACE_DEFAULT, Shutdown};

@@ -20,7 +20,7 @@ use super::store::{JobStore, JobTarget, read_clock};
 use crate::error::{Error, LossReason, Result};
 use crate::guard::term::Term;
 use crate::job::metrics::record_wait;
-use crate::job::{JobError, RetryAdvice};
+use crate::job::{HandlerResult, JobError, RetryAdvice};
 use crate::layout::JobDirectory;
 use crate::queue::claim_source::ClaimedNode;
 use crate::queue::item_node::{ExpectedNode, commit_if_present, item_txn};
@@ -43,13 +43,6 @@ pub(super) struct ClaimedJob {
     claimed: ClaimedNode,
     /// The number of attempts that the job has failed.
     pub(super) failures: u32,
-}
-
-/// Where a failure has left a job.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FailureOutcome {
-    Retry,
-    Dead,
 }
 
 impl ClaimedJob {
@@ -128,13 +121,13 @@ impl ClaimedJob {
     }
 
     /// Records an attempt of this worker that has failed.
-    pub(super) async fn fail(&self, error: &JobError) -> Result<FailureOutcome> {
+    pub(super) async fn fail(&self, error: &JobError) -> Result<HandlerResult> {
         let failures = self.failures.saturating_add(1);
         self.record_failure(failures, error, host_name()).await
     }
 
     /// Records the attempt of an earlier worker, which has left no result.
-    pub(super) async fn fail_after_crash(&self) -> Result<FailureOutcome> {
+    pub(super) async fn fail_after_crash(&self) -> Result<HandlerResult> {
         let failures = self.failures.saturating_add(1);
         self.record_failure(failures, &CRASH_MESSAGE.into(), None)
             .await
@@ -175,7 +168,7 @@ impl ClaimedJob {
         failures: u32,
         error: &JobError,
         host: Option<String>,
-    ) -> Result<FailureOutcome> {
+    ) -> Result<HandlerResult> {
         let zk = self.session();
         let path = self.path();
         let read_acl = async { Ok(zk.read_acl_for_move(&path).await?) };
@@ -192,10 +185,10 @@ impl ClaimedJob {
 
         let Some(delay) = delay else {
             error!(path, attempts = failures, %error, "the job has failed, and is a dead letter");
-            return Ok(FailureOutcome::Dead);
+            return Ok(HandlerResult::Dead);
         };
         warn!(path, attempts = failures, ?delay, %error, "the job has failed; retrying it later");
-        Ok(FailureOutcome::Retry)
+        Ok(HandlerResult::Failed)
     }
 
     /// Returns `None` if the job gets no further attempt.

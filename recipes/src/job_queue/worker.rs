@@ -20,14 +20,16 @@ use tokio::time::sleep;
 use tracing::{Instrument, debug, info_span};
 use zk_client::{CodecError, Outcome};
 
-use super::claimed_job::{ClaimedJob, FailureOutcome};
+use super::claimed_job::ClaimedJob;
 use super::document::JobDocument;
 use super::slowdown::LastSuccess;
 use super::store::JobStore;
 use super::{Job, mover, renewal};
 use crate::error::{Error, Result};
 use crate::job::metrics::record_attempt;
-use crate::job::{AttemptEnd, HandlerTask, JobError, RetryAdvice, Shutdown, call_application};
+use crate::job::{
+    AttemptEnd, HandlerResult, HandlerTask, JobError, RetryAdvice, Shutdown, call_application,
+};
 use crate::layout::JobDirectory;
 use crate::queue::claim_source::{ClaimSource, ClaimedNode};
 use crate::queue::consumer::{Consumer, on_task_failure};
@@ -258,8 +260,8 @@ async fn begin_batch<T>(mut batch: Vec<(ClaimedJob, T)>) -> Vec<(ClaimedJob, T)>
 
 async fn record_crash(job: ClaimedJob, store: Arc<JobStore>) {
     match job.fail_after_crash().await {
-        Ok(FailureOutcome::Retry) => {}
-        Ok(FailureOutcome::Dead) => record_attempt(&store.path, "dead", Duration::ZERO),
+        Ok(HandlerResult::Dead) => record_attempt(&store.path, HandlerResult::Dead, Duration::ZERO),
+        Ok(_) => {}
         Err(error) => job.on_write_error(&error, "cannot move the job; retrying after a backoff"),
     }
 }
@@ -287,11 +289,11 @@ impl JobSlot {
         let duration = now() - started_at;
         let result = self.record_end(&job, end).await.unwrap_or_else(|error| {
             job.on_write_error(&error, NOT_RECORDED);
-            "lost"
+            HandlerResult::Lost
         });
         record_attempt(&self.store.path, result, duration);
         drop(job);
-        if matches!(result, "failed" | "dead") {
+        if matches!(result, HandlerResult::Failed | HandlerResult::Dead) {
             self.shutdown
                 .token
                 .run_until_cancelled(self.pause_after_failure())
@@ -299,23 +301,24 @@ impl JobSlot {
         }
     }
 
-    /// Returns the label of the attempt in the metrics.
-    async fn record_end(&self, job: &ClaimedJob, end: AttemptEnd) -> Result<&'static str> {
+    async fn record_end(&self, job: &ClaimedJob, end: AttemptEnd) -> Result<HandlerResult> {
         match end {
             AttemptEnd::Done => {
                 if let Some(done) = job.finish().await? {
                     self.last_success.record(&done);
                 }
-                Ok("done")
+                Ok(HandlerResult::Done)
             }
             AttemptEnd::Failed(error) => match error.advice {
-                RetryAdvice::Snooze(delay) => job.postpone(delay).await.map(|()| "snoozed"),
-                _ => Ok(match job.fail(&error).await? {
-                    FailureOutcome::Retry => "failed",
-                    FailureOutcome::Dead => "dead",
-                }),
+                RetryAdvice::Snooze(delay) => {
+                    job.postpone(delay).await.map(|()| HandlerResult::Snoozed)
+                }
+                _ => job.fail(&error).await,
             },
-            AttemptEnd::Interrupted => job.postpone(Duration::ZERO).await.map(|()| "interrupted"),
+            AttemptEnd::Interrupted => job
+                .postpone(Duration::ZERO)
+                .await
+                .map(|()| HandlerResult::Interrupted),
             AttemptEnd::Lost(lost) => Err(lost.into()),
         }
     }
