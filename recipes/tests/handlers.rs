@@ -1,6 +1,9 @@
 //! The rules of `run(shutdown, handler)`, which are the same for all recipes that have it.
 
+use std::cell::Cell;
+use std::future::poll_fn;
 use std::sync::mpsc as blocking_mpsc;
+use std::task::Poll;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -9,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use zk_client::{CancellationToken, Client, ErrorKind};
-use zk_recipes::cron::{CronOptions, CronRun};
+use zk_recipes::cron::{CronOptions, CronRun, CronStatus, RunResult};
 use zk_recipes::election::{ElectionOptions, LeaderGuard};
 use zk_recipes::job_queue::JobQueueOptions;
 use zk_recipes::tasks::{
@@ -21,7 +24,9 @@ use zk_recipes::{
 };
 
 use crate::common::clock::{skip_time, start_server_on_real_clock};
-use crate::common::{ProxiedClient, or_timeout, start_with_proxied_clients};
+use crate::common::{
+    ProxiedClient, or_timeout, start_with_client, start_with_proxied_clients, use_test_runtime,
+};
 
 const PATH: &str = "/recipe";
 /// No test lasts this long, unless it skips time.
@@ -290,6 +295,42 @@ async fn a_handler_is_dropped_after_the_grace(recipe: Recipe) {
     assert!(call.end.is_closed() && !call.term.is_held());
     assert!(matches!(next.attempt, None | Some(1)));
     first.wait_for_return().await.unwrap();
+}
+
+test_each!(tokio::test, no_handler_is_called_after_the_signal);
+/// The signal completes one step later in each round, until the handler is called before it.
+async fn no_handler_is_called_after_the_signal(recipe: Recipe) {
+    use_test_runtime();
+    for mut steps in 0.. {
+        let (_server, zk) = start_with_client().await;
+        recipe.add_work(&zk).await;
+        let (sender, mut calls) = mpsc::unbounded_channel();
+        let senders = sender.downgrade();
+        let is_signal_first = Cell::new(false);
+        let signal = poll_fn(|_| {
+            if steps > 0 {
+                steps -= 1;
+                return Poll::Pending;
+            }
+            // A call of the handler clones the sender.
+            is_signal_first.set(senders.strong_count() == 1);
+            Poll::Ready(())
+        });
+        let run = recipe.run(zk.clone(), "first", LONG_GRACE, signal, CallSender(sender));
+        tokio::select! {
+            result = or_timeout(run) => result.unwrap(),
+            Some(_call) = calls.recv() => return assert!(!is_signal_first.get()),
+        }
+
+        // Work that was recorded as begun is given back, and has used no attempt.
+        if recipe == Recipe::Cron {
+            let status = CronStatus::read(&zk, PATH).await.unwrap();
+            let run = status.and_then(|status| status.last_run);
+            assert_ne!(run.map(|run| run.result), Some(RunResult::Running));
+        }
+        let mut second = Instance::start(recipe, &zk, "second", Duration::ZERO);
+        assert!(matches!(second.next_call().await.attempt, None | Some(1)));
+    }
 }
 
 test_each!(tokio::test, an_expired_lease_ends_the_grace);

@@ -101,6 +101,12 @@ where
         let (due, status) = next?;
         let begin = leader.write(|stored| stored.clone_from(&status));
         let node = begin.boxed().await?;
+        if shutdown.token.is_cancelled() {
+            // The signal has come during the write. A handler would get a grace of its own now.
+            let give_back = leader.record_end(&AttemptEnd::Interrupted, &node, Duration::ZERO);
+            give_back.boxed().await?;
+            break;
+        }
         let span = attempt_span(due, &node).or_current();
         let attempt = span.in_scope(|| RunningAttempt::start(&leader, due, node, &mut *handler))?;
         let finish = attempt.finish(shutdown.clone()).instrument(span);

@@ -76,6 +76,8 @@ impl Candidacy {
             while let Some(leader) = token
                 .run_until_cancelled(self.campaign(pause).boxed())
                 .await
+                // The leadership can arrive together with the signal.
+                && !token.is_cancelled()
             {
                 let started_at = now();
                 let handler = GuardedHandler::spawn(leader?, &mut handler);

@@ -320,7 +320,7 @@ impl<T: DeserializeOwned> JobQueue<T> {
     /// A worker whose jobs fail while those of other workers succeed slows down, by up to 2 s for
     /// each failure. So a broken host does not use up the attempts of a backlog.
     ///
-    /// After the shutdown has begun, the worker claims no further job. Running attempts can await
+    /// After the shutdown has begun, the worker begins no further job. Running attempts can await
     /// [`stopping`](crate::Term::stopping), and get
     /// [`shutdown_grace`](JobQueueOptions::shutdown_grace). This call returns at most 3 s after
     /// that, even without a connection. It waits longer only for a handler that blocks its thread.

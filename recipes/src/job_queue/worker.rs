@@ -92,7 +92,11 @@ where
         // A shutdown must not interrupt this write. Jobs that are marked as begun and then
         // abandoned would count as crashed.
         for (job, args) in begin_jobs(store, runnable).await {
-            worker.start_job(job, args, &mut handler);
+            if shutdown.token.is_cancelled() {
+                worker.spawn_slot(give_back(job));
+            } else {
+                worker.start_job(job, args, &mut handler);
+            }
         }
     }
     worker.wait_for_jobs().await
@@ -255,6 +259,13 @@ async fn begin_batch<T>(mut batch: Vec<(ClaimedJob, T)>) -> Vec<(ClaimedJob, T)>
         for (job, _) in batch.drain(refused) {
             job.on_write_error(&error, NOT_BEGUN);
         }
+    }
+}
+
+/// Makes a job ready again that is marked as begun, but whose handler was not called.
+async fn give_back(job: ClaimedJob) {
+    if let Err(error) = job.postpone(Duration::ZERO).await {
+        job.on_write_error(&error, NOT_RECORDED);
     }
 }
 
