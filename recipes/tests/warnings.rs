@@ -1,13 +1,19 @@
 //! Recipes warn about what an operator must repair, and not about normal operation.
 
+use std::future::pending;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tracing::subscriber::NoSubscriber;
 use zk_recipes::{Config, TtlNode};
 use zk_testkit::{ErrorCode, OpCode};
 
 use crate::cache::wait_for_condition;
-use crate::common::{or_timeout, start_with_client, start_with_proxied_clients, use_test_runtime};
+use crate::common::clock::{skip_time, start_server_on_real_clock};
+use crate::common::{
+    ProxiedClient, or_timeout, run_until_blocked, start_with_client, start_with_proxied_clients,
+    use_test_runtime,
+};
 
 /// Returns the warnings of this thread during `work`.
 pub(crate) async fn record_warnings(work: impl Future<Output = ()>) -> String {
@@ -35,6 +41,33 @@ async fn a_config_warns_when_its_value_is_emptied() {
         wait_for_condition(|| config.is_stale()).await;
     });
     assert!(log.await.contains("an empty or deleted configuration"));
+}
+
+#[tokio::test]
+async fn a_config_warns_once_when_it_has_had_no_value_for_30_seconds() {
+    let server = start_server_on_real_clock().await;
+    let client = ProxiedClient::connect(&server).await;
+    client.zk.create("/limit", "1").await.unwrap();
+    let _configs = ["/limit", "/typo"].map(|path| Config::<u32>::new(&client.zk, path));
+    let wait = async |seconds| {
+        run_until_blocked(&client.zk, pending::<()>()).await;
+        skip_time(Duration::from_secs(seconds));
+        run_until_blocked(&client.zk, pending::<()>()).await;
+    };
+    let started_at = Instant::now();
+    let log = record_warnings(wait(20)).await;
+    assert!(
+        log.is_empty() || started_at.elapsed().as_secs() >= 30,
+        "{log}"
+    );
+
+    let log = log + &record_warnings(wait(10)).await;
+    assert_eq!(log.lines().count(), 1, "{log}");
+    assert!(
+        log.contains("has no value") && log.contains("/typo"),
+        "{log}"
+    );
+    assert_eq!(record_warnings(wait(600)).await, "");
 }
 
 #[tokio::test]

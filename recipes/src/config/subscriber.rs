@@ -22,7 +22,7 @@ use humantime::format_duration;
 use serde::de::DeserializeOwned;
 use tokio::runtime::{self, RuntimeFlavor};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use zk_client::{AsHandle, CodecError, Decoder, Handle, Json, Zxid};
 
@@ -40,6 +40,9 @@ use crate::support::clock::{from_unix_ms, wall_clock_now};
 use crate::support::hash::stable_hash;
 use crate::support::options::options;
 use crate::support::stream::named_stream;
+
+/// A [`Config`] that still has no value after this time logs a warning.
+const FIRST_VALUE_WARNING_AFTER: Duration = Duration::from_secs(30);
 
 options! {
     /// Options of a [`Config`]. Its codec only needs to be a [`Decoder`].
@@ -137,6 +140,8 @@ type ValueDecoder<T> = Box<dyn Decoder<T> + Send + Sync>;
 /// When a staged value is withdrawn, a `Config` returns to its last valid published value, or to
 /// `None` if it has never had one.
 ///
+/// A `Config` that has waited 30 s for its first value logs one warning with its path.
+///
 /// # Starting with an invalid value
 /// A new `Config` that finds an invalid value starts with the newest valid one among the
 /// [latest revisions](ConfigOptions::max_fallback_revisions), or with the value in its
@@ -206,6 +211,7 @@ impl<T: Send + Sync + 'static> Config<T> {
     ) -> Self {
         let zk = handle.clone();
         Self(LocalCopy::spawn(handle, |states| async move {
+            let warning = warn_if_no_value_arrives(path.clone(), states.subscribe());
             let mut updater = ConfigUpdater {
                 path,
                 options,
@@ -217,7 +223,11 @@ impl<T: Send + Sync + 'static> Config<T> {
                 published: None,
                 staged: None,
             };
-            let Err(error) = updater.run(&zk).await;
+            let Err(error) = tokio::select! {
+                biased;
+                result = updater.run(&zk) => result,
+                never = warning => match never {},
+            };
             if error.session_end() != Some(zk_client::SessionEnd::Closed) {
                 warn!(path = updater.path, %error, "no longer following the configuration");
             }
@@ -607,6 +617,22 @@ impl<T> ConfigUpdater<T> {
             Err(error) => warn!(path, %error, "cannot read the last configuration"),
         }
     }
+}
+
+/// Logs one warning if the first value is late. A mistyped path has no other symptom.
+async fn warn_if_no_value_arrives<V>(
+    path: String,
+    states: watch::Receiver<CopyState<V>>,
+) -> Infallible {
+    sleep(FIRST_VALUE_WARNING_AFTER).await;
+    if states.borrow().version == 0 {
+        warn!(
+            path,
+            waited = %format_duration(FIRST_VALUE_WARNING_AFTER),
+            "the configuration has no value yet; check its path and the connection, or publish one"
+        );
+    }
+    future::pending().await
 }
 
 /// Runs a decoder or check of the application, which may block. A multi-threaded runtime moves the
