@@ -72,6 +72,8 @@
 //! | `zk_recipes_held_seconds` | histogram | time for which a client held a lock |
 //! | `zk_recipes_losses_total` | counter | locks, leaderships and other terms that were lost |
 //! | `zk_recipes_leader` | gauge | 1 while this process leads the election at `path` |
+//! | `zk_recipes_handlers_running` | gauge | running handlers of the recipe at `path` |
+//! | `zk_recipes_handlers_ended_total` | counter | its ended handlers, by `result` |
 //! | `zk_recipes_config_stale` | gauge | the number of stale [`Config`]s for `path` |
 //! | `zk_recipes_jobs_total` | counter | attempts of the jobs at `path`, by `result` |
 //! | `zk_recipes_queue_jobs` | gauge | jobs in the [`JobQueue`] at `path`, by `state` |
@@ -83,6 +85,11 @@
 //! The `result` of an attempt is `done`, `failed`, `dead`, `snoozed`, `interrupted` or `lost`. The
 //! `state` of a job is `ready`, `running`, `delayed` or `dead`. The counter of losses also counts
 //! the expected ones, such as the guards that end when you close the client.
+//!
+//! The two metrics of handlers cover `run` of elections, partitioners and task pools, and begin at
+//! 0 with that call. Their `path` is that of the recipe, and never that of an item. Their `result`
+//! is never `dead`. It is `interrupted` after a shutdown or a rebalance has asked the handler to
+//! stop, whatever the handler returns.
 //!
 //! # Outages
 //!

@@ -1,19 +1,24 @@
 //! Metrics of recipes and their client, as an exporter receives them.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::FutureExt;
 use metrics::{
     Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit,
     with_local_recorder,
 };
 use tokio::runtime::Builder;
+use tokio::sync::{mpsc, oneshot};
 use zk_client::{CancellationToken, GapCause, WatchEvent};
-use zk_recipes::JobQueue;
+use zk_recipes::election::ElectionOptions;
 use zk_recipes::job_queue::JobQueueOptions;
+use zk_recipes::tasks::{PartitionerOptions, Task, TaskPoolOptions};
+use zk_recipes::{JobError, JobQueue, LeaderLatch, Partitioner, TaskPool, Term};
 use zk_testkit::TestServer;
 
 use crate::interop::recipes::with_timeout;
@@ -31,10 +36,12 @@ const AGE_GAUGE: &str = "zk_recipes_queue_oldest_ready_seconds path=/jobs/webhoo
 const DEAD_GAUGE: &str = "zk_recipes_queue_jobs path=/jobs/webhooks state=dead";
 const SUCCESS_GAUGE: &str = "zk_recipes_cron_last_success_seconds path=/job";
 const LEADER_GAUGE: &str = "zk_recipes_leader path=/election";
+const RUNNING_GAUGE: &str = "zk_recipes_handlers_running path=/work";
 const STALE_GAUGE: &str = "zk_recipes_config_stale path=/limit";
 const EXPIRY_COUNTER: &str = "zk_client_sessions_ended_total reason=expired";
 
-/// How often each metric was recorded, by name and labels, and the values of the gauges.
+/// How often each metric was recorded, by name and labels, and the values of the gauges and
+/// counters.
 #[derive(Debug, Clone, Default)]
 struct MetricCounts(
     Arc<Mutex<BTreeMap<String, usize>>>,
@@ -51,7 +58,16 @@ impl MetricCounts {
             .or_default() += 1;
     }
 
-    fn gauge(&self, name: &str) -> Arc<AtomicU64> {
+    /// The value of a gauge, if an exporter would show it.
+    fn read_gauge(&self, name: &str) -> Option<f64> {
+        self.read_counter(name).map(f64::from_bits)
+    }
+
+    fn read_counter(&self, name: &str) -> Option<u64> {
+        Some(self.1.lock().unwrap().get(name)?.load(Ordering::Relaxed))
+    }
+
+    fn value(&self, name: &str) -> Arc<AtomicU64> {
         Arc::clone(self.1.lock().unwrap().entry(name.to_owned()).or_default())
     }
 
@@ -75,11 +91,11 @@ impl Recorder for MetricCounts {
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
         self.add(key);
-        Counter::noop()
+        Counter::from_arc(self.value(&name_with_labels(key)))
     }
 
     fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::from_arc(self.gauge(&name_with_labels(key)))
+        Gauge::from_arc(self.value(&name_with_labels(key)))
     }
 
     fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
@@ -145,7 +161,7 @@ fn an_exporter_receives_the_results_and_times_of_jobs() {
 fn a_worker_exports_the_numbers_on_which_the_guide_alerts() {
     let seen = MetricCounts::default();
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
-    let read_gauge = |name: &str| f64::from_bits(seen.gauge(name).load(Ordering::Relaxed));
+    let read_gauge = |name: &str| f64::from_bits(seen.value(name).load(Ordering::Relaxed));
     let work = async {
         let server = TestServer::start().await.unwrap();
         let zk = server.client().await.unwrap();
@@ -164,6 +180,103 @@ fn a_worker_exports_the_numbers_on_which_the_guide_alerts() {
     };
     with_local_recorder(&seen, || runtime.block_on(work));
     assert_eq!(read_gauge(DEAD_GAUGE), 1.0);
+}
+
+/// Each handler returns what the test sends, or `Ok` when it is asked to stop.
+#[test]
+fn an_exporter_receives_the_running_handlers_and_their_ends() {
+    for recipe in ["election", "partitioner", "pool"] {
+        let seen = MetricCounts::default();
+        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+        let script = with_timeout(recipe, end_handlers_in_each_way(recipe, &seen));
+        with_local_recorder(&seen, || runtime.block_on(script));
+        assert_eq!(read_handler_metrics(&seen), (0.0, [1; 5]), "{recipe}");
+        let series = seen.1.lock().unwrap();
+        let series = series.keys().filter(|name| name.contains("_handlers_"));
+        assert_eq!(series.count(), 6, "{recipe} has series for its item");
+    }
+}
+
+async fn end_handlers_in_each_way(recipe: &str, seen: &MetricCounts) {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    let (sender, mut calls) = mpsc::unbounded_channel();
+    let handle = |term: &Term| {
+        let (term, (end, result)) = (term.observe(), oneshot::channel());
+        sender.send(end).unwrap();
+        async move {
+            tokio::select! {
+                result = result => result?,
+                () = term.stopping() => Ok(()),
+            }
+        }
+    };
+    let shutdown = CancellationToken::new();
+    let (signal, grace) = (shutdown.cancelled(), Duration::from_secs(600));
+    let mut run = match recipe {
+        "election" => async {
+            let options = ElectionOptions::default().shutdown_grace(grace);
+            let latch = LeaderLatch::with_options(&zk, "/work", "a", options);
+            latch.run(signal, |guard| handle(&guard)).await
+        }
+        .boxed_local(),
+        "partitioner" => async {
+            let options = PartitionerOptions::default().shutdown_grace(grace);
+            let partitioner = Partitioner::with_options(&zk, "/work", ["item"], options);
+            partitioner.run("a", signal, |guard| handle(&guard)).await
+        }
+        .boxed_local(),
+        _ => {
+            let options = TaskPoolOptions::default().shutdown_grace(grace);
+            let (pool, handle) = (TaskPool::with_options(&zk, "/work", options), &handle);
+            pool.publish("item", &Task::new("")).await.unwrap();
+            async move { pool.run("a", signal, |guard| handle(&guard)).await }.boxed_local()
+        }
+    };
+    assert!(futures::poll!(&mut run).is_pending());
+    assert_eq!(read_handler_metrics(seen), (0.0, [0; 5]));
+
+    let script = async {
+        let snooze = JobError::snooze(Duration::ZERO);
+        for result in [Ok(()), Err("an error".into()), Err(snooze)] {
+            calls.recv().await.unwrap().send(result).unwrap();
+        }
+        let lost = calls.recv().await;
+        assert_eq!(read_handler_metrics(seen), (1.0, [1, 1, 1, 0, 0]));
+        server.expire_session(zk.session().id()).await.unwrap();
+        let interrupted = calls.recv().await;
+        shutdown.cancel();
+        (lost, interrupted)
+    };
+    futures::future::join(run, script).await.0.unwrap();
+}
+
+/// Returns the running handlers at `/work`, and the ended ones by result.
+fn read_handler_metrics(seen: &MetricCounts) -> (f64, [u64; 5]) {
+    let read_ends = |result| {
+        let name = format!("zk_recipes_handlers_ended_total path=/work result={result}");
+        seen.read_counter(&name).unwrap()
+    };
+    let ends = ["done", "failed", "snoozed", "lost", "interrupted"].map(read_ends);
+    (seen.read_gauge(RUNNING_GAUGE).unwrap(), ends)
+}
+
+#[test]
+fn a_dropped_run_has_no_running_handler() {
+    let seen = MetricCounts::default();
+    let script = async {
+        let server = TestServer::start().await.unwrap();
+        let latch = LeaderLatch::new(&server.client().await.unwrap(), "/work", "a");
+        let begun = CancellationToken::new();
+        let run = latch.run(pending::<()>(), |_| {
+            begun.cancel();
+            pending()
+        });
+        assert!(begun.run_until_cancelled(run).await.is_none());
+    };
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    with_local_recorder(&seen, || runtime.block_on(script));
+    assert_eq!(seen.read_gauge(RUNNING_GAUGE), Some(0.0));
 }
 
 #[test]
@@ -245,7 +358,7 @@ fn gauges_show_the_leadership_and_a_stale_configuration() {
     let seen = MetricCounts::default();
     let gauges = || {
         let names = [LEADER_GAUGE, STALE_GAUGE];
-        names.map(|name| f64::from_bits(seen.gauge(name).load(Ordering::Relaxed)))
+        names.map(|name| f64::from_bits(seen.value(name).load(Ordering::Relaxed)))
     };
     let script = async {
         let server = TestServer::start().await.unwrap();
@@ -253,7 +366,7 @@ fn gauges_show_the_leadership_and_a_stale_configuration() {
         zk.create("/limit", "invalid").await.unwrap();
         let mut config = zk_recipes::Config::<u32>::new(&zk, "/limit");
         config.ready().await.unwrap_err();
-        let latch = zk_recipes::LeaderLatch::new(&zk, "/election", "a");
+        let latch = LeaderLatch::new(&zk, "/election", "a");
         let leader = latch.campaign().await.unwrap();
         assert_eq!(gauges(), [1.0, 1.0]);
 
@@ -276,7 +389,7 @@ fn a_snoozed_run_of_a_schedule_is_no_failure() {
         let schedule = zk_recipes::Schedule::every(Duration::from_millis(10));
         let job = zk_recipes::CronJob::new(&zk, "/job", "a", schedule.unwrap());
         let shutdown = CancellationToken::new();
-        let mut snooze = Some(zk_recipes::JobError::snooze(Duration::ZERO));
+        let mut snooze = Some(JobError::snooze(Duration::ZERO));
         let snooze_once = job.run(shutdown.cancelled(), |_| {
             if snooze.is_none() {
                 shutdown.cancel();
@@ -310,7 +423,7 @@ fn a_gauge_shows_when_a_scheduled_job_has_last_succeeded() {
     };
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();
     let success = with_local_recorder(&seen, || runtime.block_on(script));
-    let gauge = seen.gauge(SUCCESS_GAUGE);
+    let gauge = seen.value(SUCCESS_GAUGE);
     let expected = success.duration_since(std::time::UNIX_EPOCH).unwrap();
     assert_eq!(
         gauge.load(Ordering::Relaxed),

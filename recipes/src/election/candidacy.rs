@@ -68,6 +68,8 @@ impl Candidacy {
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
+        let path = &self.lock_queue.directory;
+        GuardedHandler::register_metrics(path);
         let shutdown = Shutdown::new(self.shutdown_grace);
         let terms = async {
             let mut backoff = RestartBackoff::after_restarts(0);
@@ -80,14 +82,13 @@ impl Candidacy {
                 && !token.is_cancelled()
             {
                 let started_at = now();
-                let handler = GuardedHandler::spawn(leader?, &mut handler);
+                let handler = GuardedHandler::spawn(path, leader?, &mut handler);
                 let (end, held) = handler.wait_for_end(&shutdown).await;
                 pause = choose_delay(&end, now() - started_at, &mut backoff).max(self.cooldown);
                 release_after_handler(held).await;
             }
             Ok(())
         };
-        let path = &self.lock_queue.directory;
         shutdown.supervise(path, signal, terms).await
     }
 

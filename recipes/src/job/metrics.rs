@@ -1,4 +1,4 @@
-//! Metrics of jobs. Without the feature `metrics`, these functions do nothing.
+//! Metrics of handlers. Without the feature `metrics`, these functions do nothing.
 #![cfg_attr(
     not(feature = "metrics"),
     expect(unused_variables, reason = "nothing records them")
@@ -24,6 +24,24 @@ pub(crate) fn record_attempt(path: &str, result: HandlerResult, duration: Durati
         ];
         metrics::counter!("zk_recipes_jobs_total", &labels).increment(1);
         metrics::histogram!("zk_recipes_job_seconds", "path" => path.to_owned()).record(duration);
+    }
+}
+
+/// Changes the number of running handlers of a leader, of partitions or of tasks.
+pub(super) fn add_running_handlers(path: &str, amount: f64) {
+    #[cfg(feature = "metrics")]
+    metrics::gauge!("zk_recipes_handlers_running", "path" => path.to_owned()).increment(amount);
+}
+
+/// Counts ended handlers of a leader, of partitions or of tasks.
+pub(super) fn add_handler_ends(path: &str, result: HandlerResult, count: u64) {
+    #[cfg(feature = "metrics")]
+    {
+        let labels = [
+            ("path", path.to_owned()),
+            ("result", result.label().to_owned()),
+        ];
+        metrics::counter!("zk_recipes_handlers_ended_total", &labels).increment(count);
     }
 }
 

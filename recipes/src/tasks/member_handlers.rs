@@ -32,6 +32,7 @@ pub(super) async fn run_handlers<M: Member<Guard: HandlerGuard>, F>(
 where
     F: Future<Output = Result<(), JobError>> + Send + 'static,
 {
+    GuardedHandler::register_metrics(path);
     let shutdown = Shutdown::new(shutdown_grace);
     let mut membership = Ok(());
     let work = async {
@@ -44,7 +45,7 @@ where
                 Some(()) = running.next() => {}
                 Some(offer) = guards.next() => match offer {
                     Ok(GuardOffer { guard, report }) => {
-                        let handler = GuardedHandler::spawn(guard, &mut handler);
+                        let handler = GuardedHandler::spawn(path, guard, &mut handler);
                         running.push(release_after_end(handler, report, &shutdown).boxed());
                     }
                     // Stop the handlers as for a shutdown. Even if another client has taken the id,
