@@ -24,11 +24,14 @@ use zk_testkit::TestServer;
 use crate::interop::recipes::with_timeout;
 
 /// The series on which the guide alerts. For each one, a test shows that an exporter receives it.
-const ALERT_SERIES: [&str; 6] = [
+const ALERT_SERIES: [&str; 9] = [
     AGE_GAUGE,
     DEAD_GAUGE,
     SUCCESS_GAUGE,
     LEADER_GAUGE,
+    RUNNING_GAUGE,
+    "zk_recipes_handlers_ended_total path=/work result=done",
+    "zk_recipes_handlers_ended_total path=/work result=failed",
     STALE_GAUGE,
     EXPIRY_COUNTER,
 ];
@@ -294,6 +297,19 @@ fn promtool_accepts_the_alerts_of_the_guide() {
 }
 
 #[test]
+fn the_alerts_on_handlers_fire_for_trouble_and_not_for_normal_operation() {
+    let directory = tempfile::tempdir().unwrap();
+    let alerts = read_alerts().replace('\n', "\n  ");
+    let rules = format!("groups:\n- name: guide\n  rules:\n  {alerts}");
+    std::fs::write(directory.path().join("rules.yaml"), rules).unwrap();
+    let cases = directory.path().join("cases.yaml");
+    std::fs::write(&cases, include_str!("handler_alerts.test.yaml")).unwrap();
+    let mut promtool = Command::new("promtool");
+    let status = promtool.args(["test", "rules"]).arg(cases).status();
+    assert!(status.unwrap().success());
+}
+
+#[test]
 fn the_alerts_of_the_guide_select_exported_series() {
     let alerts = read_alerts();
     let mut unused_series = ALERT_SERIES.to_vec();
@@ -316,13 +332,14 @@ fn read_alerts() -> String {
 }
 
 /// Whether a selector such as `name{state="dead"` matches `name path=/q state=dead`. Any path
-/// matches, and a `.*` in a pattern matches only the empty text.
+/// matches. In a pattern, `.*` matches only the empty text, and only the first alternative counts.
 fn selects(selector: &str, series: &str) -> bool {
     let (name, matchers) = selector.split_once('{').unwrap_or((selector, ""));
     let has_label = |matcher: &str| {
         if matcher.starts_with("path=") {
             return series.contains(" path=");
         }
+        let matcher = matcher.split('|').next().unwrap();
         let label = matcher.replace(['"', '~'], "").replace(".*", "");
         series.split(' ').any(|exported| exported == label)
     };
