@@ -128,6 +128,45 @@ fn an_exporter_receives_the_metrics_of_locks_and_sessions() {
 }
 
 #[test]
+fn a_gauge_counts_the_connected_clients() {
+    let seen = MetricCounts::default();
+    let read_gauge = || seen.read_gauge("zk_client_connected");
+    let wait_for_gauge = async |count| {
+        while read_gauge() != Some(count) {
+            tokio::task::yield_now().await;
+        }
+    };
+    let script = async {
+        let server = TestServer::start().await.unwrap();
+        let proxy = server.proxy().await.unwrap();
+        let outage = proxy.stall_new_connections();
+        let builder = zk_testkit::client_builder().servers(proxy.connect_string());
+        let proxied = builder.connect_in_background().unwrap();
+        assert_eq!(read_gauge(), Some(0.0));
+        drop(outage);
+        proxy.cut_connections();
+        wait_for_gauge(1.0).await;
+        let (closed, dropped) = (server.client().await, server.client().await);
+        assert_eq!(read_gauge(), Some(3.0));
+
+        let _outage = proxy.stall_new_connections();
+        proxy.cut_connections();
+        wait_for_gauge(2.0).await;
+        // This client has no connection, so its end changes nothing.
+        let _report = proxied.close(Duration::ZERO).await;
+        assert_eq!(read_gauge(), Some(2.0));
+        assert!(closed.unwrap().close(Duration::MAX).await.session_closed);
+        assert_eq!(read_gauge(), Some(1.0));
+        drop(dropped);
+        wait_for_gauge(0.0).await;
+    };
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    with_local_recorder(&seen, || {
+        runtime.block_on(with_timeout("the gauge", script))
+    });
+}
+
+#[test]
 fn an_exporter_receives_the_results_and_times_of_jobs() {
     let seen = MetricCounts::default();
     let runtime = Builder::new_current_thread().enable_all().build().unwrap();

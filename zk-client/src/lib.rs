@@ -84,10 +84,14 @@
 //! | Metric | Type | Labels | Meaning |
 //! |---|---|---|---|
 //! | `zk_client_request_seconds` | histogram | `op`, `code` | time from the call until the reply |
+//! | `zk_client_connected` | gauge | | the number of clients that have a connection |
 //! | `zk_client_connections_lost_total` | counter | | lost connections |
 //! | `zk_client_reconnects_total` | counter | | reconnections in the same session |
 //! | `zk_client_sessions_ended_total` | counter | `reason` | ended sessions |
 //! | `zk_client_watch_gaps_total` | counter | `cause` | each [`WatchEvent::Gap`] of a stream |
+//!
+//! The metrics cover all clients of the process. So with one client, `zk_client_connected` is 1 or
+//! 0, as [`is_connected`](Handle::is_connected). A closed or dropped client does not count.
 //!
 //! # Logs
 //!

@@ -40,6 +40,21 @@ mod recorder {
         }
     }
 
+    /// One client's part of the number of connected clients. The client keeps this handle, so an
+    /// exporter that is installed later does not receive a decrement without its increment.
+    pub(crate) struct ConnectedGauge(metrics::Gauge);
+
+    impl ConnectedGauge {
+        /// Makes the series exist, also for a client that never connects.
+        pub(crate) fn register() -> Self {
+            Self(metrics::gauge!("zk_client_connected"))
+        }
+
+        pub(crate) fn add(&self, amount: f64) {
+            self.0.increment(amount);
+        }
+    }
+
     pub(crate) fn count_lost_connection() {
         metrics::counter!("zk_client_connections_lost_total").increment(1);
     }
@@ -74,6 +89,16 @@ mod recorder {
         pub(crate) const fn stop(&self, _: &Result<Reply>) {}
     }
 
+    pub(crate) struct ConnectedGauge;
+
+    impl ConnectedGauge {
+        pub(crate) const fn register() -> Self {
+            Self
+        }
+
+        pub(crate) const fn add(&self, _: f64) {}
+    }
+
     pub(crate) const fn count_lost_connection() {}
 
     pub(crate) const fn count_reconnect() {}
@@ -84,5 +109,6 @@ mod recorder {
 }
 
 pub(crate) use recorder::{
-    RequestTimer, count_lost_connection, count_reconnect, count_session_end, count_watch_gap,
+    ConnectedGauge, RequestTimer, count_lost_connection, count_reconnect, count_session_end,
+    count_watch_gap,
 };

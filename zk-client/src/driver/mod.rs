@@ -137,6 +137,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         probe: None,
         lookups: FuturesUnordered::new(),
         connect_attempts: Some(0),
+        connected_gauge: metrics::ConnectedGauge::register(),
         membership_watch: config
             .follow_members
             .then(|| async { MembershipUpdate::Changed }.boxed()),
@@ -193,6 +194,7 @@ struct Driver {
     lookups: FuturesUnordered<BoxFuture<'static, LookupResult>>,
     /// Number of attempts since the client was last connected. `None` after the warning was logged.
     connect_attempts: Option<u32>,
+    connected_gauge: metrics::ConnectedGauge,
     /// Waits for a change of the ensemble's members, if the client follows them.
     membership_watch: Option<BoxFuture<'static, MembershipUpdate>>,
     in_flight_limit: Arc<InFlightLimit>,
@@ -674,7 +676,10 @@ impl Driver {
         if to == State::Suspended {
             metrics::count_lost_connection();
         }
-        let is_connected = matches!(to, State::Connected | State::ConnectedReadOnly);
+        let [was_connected, is_connected] =
+            [from, to].map(|state| matches!(state, State::Connected | State::ConnectedReadOnly));
+        self.connected_gauge
+            .add(f64::from(is_connected) - f64::from(was_connected));
         if is_connected && from != State::Connecting {
             metrics::count_reconnect();
         }
