@@ -72,10 +72,15 @@ async fn a_shutdown_at_any_request_uses_no_attempt() {
         });
         or_timeout(run).await.unwrap();
         wait_for_counts(&jobs, [1, 0, 0, 0]).await;
-        let path = format!(
-            "/jobs/ready/{}",
-            read_only_job(&jobs, JobState::Ready).await.name
-        );
+        // A claim that the worker has abandoned can still arrive, and hide the job for a moment.
+        let ready_job = or_timeout(async {
+            loop {
+                if let Some(job) = jobs.list(JobState::Ready, 1).await.unwrap().pop() {
+                    return job;
+                }
+            }
+        });
+        let path = format!("/jobs/ready/{}", ready_job.await.name);
         assert_eq!(zk.get(path).await.unwrap().stat.version, 0);
         if has_begun {
             break;
