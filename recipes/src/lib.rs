@@ -321,7 +321,7 @@ mod guard;
 // `tests/guide` runs the examples, so they are no doctests.
 #[cfg(all(doc, not(doctest)))]
 pub mod guide;
-mod job;
+mod handler;
 pub mod job_queue;
 mod layout;
 pub mod lock;
@@ -346,7 +346,7 @@ pub use fencing_token::FencingToken;
 pub use group::{Fleet, Group, PersistentNode, TtlNode};
 pub use guard::term::{LossPolicy, Term};
 pub use guard::{AnyGuard, Guard};
-pub use job::JobError;
+pub use handler::JobError;
 pub use job_queue::{Job, JobQueue};
 pub use layout::{Layout, escape_name, unescape_name};
 pub use lock::options::LockOptions;

@@ -27,7 +27,7 @@ pub use schedule::Schedule;
 pub use status::{CronStatus, LastRun, RunResult};
 
 use crate::error::Result;
-use crate::job::{JobError, SHUTDOWN_GRACE_DEFAULT, Shutdown};
+use crate::handler::{JobError, SHUTDOWN_GRACE_DEFAULT, Shutdown};
 use crate::support::arguments::{check_duration, check_path, invalid_argument};
 use crate::support::attempts::RetryExt;
 use crate::support::options::options;

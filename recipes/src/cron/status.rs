@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use super::{CronOptions, Schedule};
-use crate::job::{JobError, RetryAdvice};
+use crate::handler::{JobError, RetryAdvice};
 use crate::support::arguments::DURATION_MAX;
 use crate::support::attempts::doubled_pause;
 

@@ -19,7 +19,7 @@ use super::{ElectionOptions, LeaderGuard};
 use crate::error::{Error, Result};
 use crate::guard::held_nodes::HeldNodes;
 use crate::guard::lock_metrics::record_lock_times;
-use crate::job::{
+use crate::handler::{
     AttemptEnd, GuardedHandler, HandlerGuard, JobError, RESTART_BACKOFF_MIN, RestartBackoff,
     Shutdown, release_after_handler,
 };

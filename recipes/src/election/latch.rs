@@ -29,7 +29,7 @@ use crate::error::{Error, LossReason, Result};
 use crate::guard::guard;
 use crate::guard::lock_metrics::record_lock_times;
 use crate::guard::term::Term;
-use crate::job::JobError;
+use crate::handler::JobError;
 use crate::layout::LockKind;
 use crate::lock::lock_queue::{LockQueue, LockWaiter, Participant};
 use crate::support::attempts::{RetryExt, TaskBackoff, with_timeout};

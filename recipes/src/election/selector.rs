@@ -9,7 +9,7 @@ use zk_client::AsHandle;
 use super::candidacy::Candidacy;
 use super::{ElectionOptions, LeaderGuard};
 use crate::error::Result;
-use crate::job::JobError;
+use crate::handler::JobError;
 use crate::layout::LockKind;
 use crate::lock::lock_queue::Participant;
 

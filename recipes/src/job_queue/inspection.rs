@@ -249,7 +249,7 @@ impl JobStore {
     /// Updates the gauges of the queue until the client is closed.
     #[cfg(feature = "metrics")]
     pub(super) async fn export_stats(&self) -> Result<()> {
-        use crate::job::metrics::record_stats;
+        use crate::handler::metrics::record_stats;
         use crate::support::attempts::TaskBackoff;
         /// The usual interval of Prometheus.
         const EXPORT_INTERVAL: Duration = Duration::from_secs(15);

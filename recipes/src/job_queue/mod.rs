@@ -35,7 +35,7 @@ use serde::de::DeserializeOwned;
 use zk_client::{AsHandle, Txn};
 
 use crate::error::Result;
-use crate::job::JobError;
+use crate::handler::JobError;
 use crate::support::arguments::check_delay;
 use crate::support::attempts::RetryExt;
 use crate::support::clock::wall_clock_now;

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::error::Result;
-use crate::job::SHUTDOWN_GRACE_DEFAULT;
+use crate::handler::SHUTDOWN_GRACE_DEFAULT;
 use crate::support::arguments::{check_duration, invalid_argument};
 use crate::support::attempts::doubled_pause;
 use crate::support::options::options;

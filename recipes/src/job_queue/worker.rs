@@ -26,8 +26,8 @@ use super::slowdown::LastSuccess;
 use super::store::JobStore;
 use super::{Job, mover, renewal};
 use crate::error::{Error, Result};
-use crate::job::metrics::record_attempt;
-use crate::job::{
+use crate::handler::metrics::record_attempt;
+use crate::handler::{
     AttemptEnd, HandlerResult, HandlerTask, JobError, RetryAdvice, Shutdown, call_application,
 };
 use crate::layout::JobDirectory;

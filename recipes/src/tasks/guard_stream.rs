@@ -17,7 +17,7 @@ use zk_client::{ErrorKind, Handle};
 use super::declines::FailureCounter;
 use crate::error::{Error, LossReason, Result};
 use crate::guard::term::{Recall, RecallTermOnDrop, Term};
-use crate::job::{HEALTHY_RUN_TIME, RestartBackoff};
+use crate::handler::{HEALTHY_RUN_TIME, RestartBackoff};
 use crate::support::attempts::TaskBackoff;
 use crate::support::clock::now;
 

@@ -14,7 +14,7 @@ use zk_client::Handle;
 use super::guard_stream::{GuardOffer, Member, WorkEnd, WorkReport, spawn_member};
 use crate::error::Result;
 use crate::guard::term::Recall;
-use crate::job::{
+use crate::handler::{
     AttemptEnd, GuardedHandler, HandlerGuard, JobError, Shutdown, release_after_handler,
 };
 use crate::support::clock::now;

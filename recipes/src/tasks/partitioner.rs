@@ -34,7 +34,7 @@ use super::worker_group::WorkerGroup;
 use crate::error::{Error, Result};
 use crate::guard::guard;
 use crate::guard::held_nodes::HeldNodes;
-use crate::job::{HandlerGuard, JobError};
+use crate::handler::{HandlerGuard, JobError};
 use crate::layout::{Layout, LockKind, child_path};
 use crate::lock::lock_queue::LockQueue;
 use crate::lock::options::LockOptions;

@@ -22,7 +22,7 @@ use super::member_handlers::run_handlers;
 use super::pool_member::PoolMember;
 use super::task::{Task, TaskGuard, TaskPaths};
 use crate::error::{Error, Result, is_applied, is_write_conflict};
-use crate::job::JobError;
+use crate::handler::JobError;
 use crate::layout::child_path;
 use crate::layout::json::set_fields;
 use crate::lock::lock_queue::LockQueue;

@@ -15,7 +15,7 @@ use crate::error::{Error, LossReason, Result, is_write_conflict};
 use crate::guard::guard;
 use crate::guard::held_nodes::HeldNodes;
 use crate::guard::term::Term;
-use crate::job::HandlerGuard;
+use crate::handler::HandlerGuard;
 use crate::support::attempts::{Attempt, RetryExt, repeat};
 
 /// Determines which members of a [`TaskPool`](crate::TaskPool) stand by for a task, so that they
