@@ -13,7 +13,7 @@ use tokio::task::yield_now;
 
 use super::node_map::Change;
 use super::znode_cache::Snapshot;
-use crate::simulation::count_znode_visit;
+use crate::support::environment::count_znode_visit;
 
 /// The number of znodes that the task applies while it holds the lock of the index.
 const BATCH_NODES_MAX: usize = 32;

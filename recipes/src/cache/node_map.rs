@@ -17,7 +17,7 @@ use bytes::Bytes;
 use zk_client::{Stat, Zxid};
 
 use crate::layout::child_path;
-use crate::simulation::count_znode_visit;
+use crate::support::environment::count_znode_visit;
 
 const CHUNK_NODES_MAX: usize = 128;
 

@@ -41,10 +41,10 @@ use crate::cache::node_map::{CachedNode, NodeMap, is_in_subtree};
 use crate::cache::znode_cache::{CacheScope, Snapshot};
 use crate::error::{Error, Result};
 use crate::layout::{child_path, is_reserved_name};
-use crate::simulation::acl_poll_interval;
 use crate::support::arguments::check_path;
 use crate::support::attempts::TaskBackoff;
 use crate::support::clock::now;
+use crate::support::environment::acl_poll_interval;
 
 /// Number of reads that are in flight at the same time.
 const CONCURRENT_READS_MAX: usize = 512;

@@ -25,10 +25,10 @@ use crate::layout::JobDirectory;
 use crate::queue::claim_source::ClaimedNode;
 use crate::queue::item_node::{ExpectedNode, commit_if_present, item_txn};
 use crate::queue::state::is_missing;
-use crate::simulation::{host_name, rng};
 use crate::support::arguments::DURATION_MAX;
 use crate::support::attempts::RetryExt;
 use crate::support::clock::from_unix_ms;
+use crate::support::environment::{host_name, rng};
 
 /// A job that no worker can decode becomes a dead letter after this time.
 const UNDECODABLE_AGE_MAX: Duration = Duration::from_secs(86_400);

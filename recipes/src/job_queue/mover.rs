@@ -20,9 +20,9 @@ use crate::error::Result;
 use crate::layout::{JobDirectory, parse_job_time};
 use crate::queue::state::{count_children, is_missing};
 use crate::queue::watched_children::WatchedChildren;
-use crate::simulation::{acl_poll_interval, rng};
 use crate::support::attempts::{RetryExt, TaskBackoff};
 use crate::support::clock::{from_unix_ms, now};
+use crate::support::environment::{acl_poll_interval, rng};
 
 /// The longest random delay before a move. It is much longer than a move in a local network.
 const MOVE_DELAY_MAX: Duration = Duration::from_millis(100);

@@ -16,8 +16,8 @@ use zk_client::{Acl, Children, ErrorKind, Handle, Node, Stat, Txn};
 use super::store::{JobStore, JobTarget};
 use crate::error::{Error, Result, is_write_conflict};
 use crate::layout::{JobDirectory, QueueFormat};
-use crate::simulation::acl_poll_interval;
 use crate::support::attempts::{Attempt, RetryExt, TaskBackoff, repeat};
+use crate::support::environment::acl_poll_interval;
 
 /// Half of the sequence numbers. At 100 jobs a second, the other half lasts for four months.
 const RENEWAL_CREATES: u32 = 1 << 30;

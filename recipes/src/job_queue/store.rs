@@ -21,10 +21,10 @@ use crate::error::Result;
 use crate::layout::{JobDirectory, QueueFormat, READY_JOB_PREFIX, child_path, timed_job_name};
 use crate::queue::QueueOptions;
 use crate::queue::state::QueueState;
-use crate::simulation::rng;
 use crate::support::arguments::check_path;
 use crate::support::attempts::RetryExt;
 use crate::support::clock::{from_unix_ms, to_unix_ms};
+use crate::support::environment::rng;
 
 /// The state that a job queue shares with its clones and its workers.
 #[derive(Debug)]

@@ -25,9 +25,9 @@ use super::state::QueueState;
 use super::watched_children::{ItemKeyAndName, WatchedChildren};
 use crate::error::{Result, is_write_conflict};
 use crate::layout::{ItemKey, Rank};
-use crate::simulation::rng;
 use crate::support::attempts::{RetryExt, wait_for_event};
 use crate::support::clock::{now, to_unix_ms, wall_clock_now};
+use crate::support::environment::rng;
 
 /// The longest random delay before a claim. It is much longer than a write in a local network.
 const CLAIM_DELAY_MAX: Duration = Duration::from_millis(50);

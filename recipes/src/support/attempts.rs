@@ -19,8 +19,8 @@ use zk_client::__private::Retry;
 use zk_client::{ErrorKind, Handle, Outcome, RetryPolicy, SessionRef, State};
 
 use crate::error::{Error, Result};
-use crate::simulation::acl_poll_interval;
 use crate::support::clock::now;
+use crate::support::environment::acl_poll_interval;
 
 /// The two retry policies of the recipes. Every recipe recovers from a lost reply.
 pub(crate) trait RetryExt {

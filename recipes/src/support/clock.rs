@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
 
-use crate::simulation::TIME_OF_DAY;
+use crate::support::environment::TIME_OF_DAY;
 
 pub(crate) fn now() -> Instant {
     Instant::now()

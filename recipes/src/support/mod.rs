@@ -3,6 +3,7 @@
 pub(crate) mod arguments;
 pub(crate) mod attempts;
 pub(crate) mod clock;
+pub(crate) mod environment;
 pub(crate) mod hash;
 pub(crate) mod options;
 pub(crate) mod removal;

@@ -46,12 +46,12 @@ use crate::layout::{LockKind, child_path};
 use crate::lock::lock_queue::LockQueue;
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
-use crate::simulation::rng;
 use crate::support::arguments::{
     DURATION_MAX, check_duration, check_name, check_path, invalid_argument,
 };
 use crate::support::attempts::RetryExt;
 use crate::support::clock::now;
+use crate::support::environment::rng;
 use crate::support::options::options;
 
 const VOTE_YES: &[u8] = b"yes";

@@ -18,8 +18,8 @@ use crate::error::Result;
 use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
 use crate::layout::{Layout, child_path};
 use crate::lock::options::LockOptions;
-use crate::simulation::rng;
 use crate::support::arguments::{check_duration, check_name};
+use crate::support::environment::rng;
 
 /// One member and its copy of the list of members.
 #[derive(Debug, Clone)]

@@ -18,8 +18,8 @@ use crate::guard::held_nodes::HeldNodes;
 use crate::layout::child_path;
 use crate::lock::lock_queue::{list_children, wait_for_children};
 use crate::resource::Resource;
-use crate::simulation::rng;
 use crate::support::attempts::{in_session, while_connected, with_timeout};
+use crate::support::environment::rng;
 
 /// Leases numbers from 0 to 1023 to clients. They are useful for ids that contain a worker number,
 /// such as Snowflake ids. Two clients never have the same number at the same time.
