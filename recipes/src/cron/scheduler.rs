@@ -38,10 +38,10 @@ use crate::handler::metrics::{record_attempt, record_last_success, record_wait};
 use crate::handler::{AttemptEnd, HandlerResult, HandlerTask, JobError, Shutdown};
 use crate::layout::{CRON_ELECTION, child_path};
 use crate::lock::options::LockOptions;
-use crate::queue::consumer::on_task_failure;
 use crate::resource::Resource;
 use crate::support::attempts::{RetryExt, TaskBackoff};
 use crate::support::clock::now;
+use crate::support::task::on_task_failure;
 
 /// The clocks of two servers may differ by this much without a warning.
 const SERVER_SKEW_MAX: Duration = Duration::from_secs(5);

@@ -32,9 +32,10 @@ use crate::handler::{
 };
 use crate::layout::JobDirectory;
 use crate::queue::claim_source::{ClaimSource, ClaimedNode};
-use crate::queue::consumer::{Consumer, on_task_failure};
+use crate::queue::consumer::Consumer;
 use crate::support::attempts::{RetryExt, TaskBackoff};
 use crate::support::clock::now;
+use crate::support::task::on_task_failure;
 
 const NOT_BEGUN: &str = "cannot begin the job; retrying after a backoff";
 const NOT_RECORDED: &str = "cannot record the result of the job, so its attempt counts as failed";

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use zk_client::{ErrorKind, Outcome};
 
 use super::claim::Claim;
-use super::consumer::on_task_failure;
 use super::item_node::{ExpectedNode, commit_if_present, item_txn};
 use super::state::is_missing;
 use crate::error::{Error, LossReason, Result};
 use crate::guard::held_nodes::HeldNodes;
 use crate::support::attempts::RetryExt;
+use crate::support::task::on_task_failure;
 
 /// Removes the items of these claims: all of them, or none.
 pub(super) async fn acknowledge(claims: Vec<Arc<Claim>>) -> Result<()> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use zk_client::{ErrorKind, Node, OwnedNode, Parents, SessionRef};
 
-use super::consumer::{FetchedItems, ItemChoice, ItemSource, on_task_failure};
+use super::consumer::{FetchedItems, ItemChoice, ItemSource};
 use super::state::QueueState;
 use crate::error::Result;
 use crate::guard::held_nodes::HeldNodes;
@@ -16,6 +16,7 @@ use crate::guard::term::LossPolicy;
 use crate::layout::child_path;
 use crate::resource::Resource;
 use crate::support::attempts::RetryExt;
+use crate::support::task::on_task_failure;
 
 /// An item that this consumer has claimed and read.
 #[derive(Debug)]

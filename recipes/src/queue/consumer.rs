@@ -13,7 +13,6 @@
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt, stream};
-use tokio::task::JoinError;
 use zk_client::{ErrorKind, Outcome};
 use zk_proto::OpCode;
 
@@ -232,12 +231,4 @@ fn is_harmless(error: &Error) -> bool {
 fn needs_pause(error: &Error) -> bool {
     !matches!(error, Error::Client(cause)
         if cause.op() == OpCode::MULTI && cause.kind() == ErrorKind::ConnectionLoss)
-}
-
-/// Continues the panic of a task, or returns the error for a task that its runtime has dropped.
-pub(crate) fn on_task_failure(error: JoinError) -> Error {
-    match error.try_into_panic() {
-        Ok(panic) => std::panic::resume_unwind(panic),
-        Err(_) => Error::Stopped,
-    }
 }

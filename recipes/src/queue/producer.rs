@@ -14,7 +14,6 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::{Acl, Handle, Txn};
 
-use super::consumer::on_task_failure;
 use super::state::{QueueState, count_children, is_missing};
 use crate::error::Result;
 use crate::layout::{QueueFormat, Rank};
@@ -22,6 +21,7 @@ use crate::lock::lock_queue::wait_for_children;
 use crate::support::arguments::invalid_argument;
 use crate::support::attempts::RetryExt;
 use crate::support::clock::now;
+use crate::support::task::on_task_failure;
 
 impl QueueState {
     /// Adds a znode for each entry, all in one transaction.

@@ -11,8 +11,8 @@ use tokio::sync::oneshot;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use zk_client::Handle;
 
-use super::consumer::on_task_failure;
 use crate::error::{Error, Result};
+use crate::support::task::on_task_failure;
 
 /// The items of a removed znode. They end early if the client begins to close.
 pub(super) struct RevocableItems<N> {

@@ -9,3 +9,4 @@ pub(crate) mod options;
 pub(crate) mod removal;
 pub(crate) mod stale_reads;
 pub(crate) mod stream;
+pub(crate) mod task;
