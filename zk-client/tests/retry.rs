@@ -210,7 +210,7 @@ async fn the_policy_limits_the_lost_connections() {
         (RetryPolicy::until_answered(), &delete, 20),
     ] {
         let (mut retry, mut attempts) = (zk.with_retry(policy).retry(), 1);
-        while attempts < 20 && retry.pause(error.clone()).await.is_ok() {
+        while attempts < 20 && retry.back_off_after(error.clone()).await.is_ok() {
             attempts += 1;
         }
         assert_eq!(attempts, expected, "{policy:?}: {error}");

@@ -60,7 +60,7 @@ const CONNECTION_LOSSES_MAX: u32 = 8;
 
 /// The interval between two checks of the ACLs after a refused read. It doubles with each check, up
 /// to the normal interval.
-const ACL_PAUSE_MIN: Duration = Duration::from_millis(250);
+const ACL_BACKOFF_MIN: Duration = Duration::from_millis(250);
 
 /// Estimated memory of a znode in bytes, without its path and data.
 const NODE_OVERHEAD_BYTES: usize = 200;
@@ -93,14 +93,14 @@ pub(super) async fn update_cache(
         states.send_modify(|state| state.status = status);
 
         let is_too_large = matches!(error, Error::CacheTooLarge { .. });
-        let paused = backoff.pause(error).await;
-        if let Err(end) = paused {
+        let waited = backoff.wait_after(error).await;
+        if let Err(end) = waited {
             return end;
         }
         if is_too_large {
             // Each attempt reads up to the limit. This keeps the load below 1 MB per second.
-            let pause = Duration::from_micros(spec.max_bytes as u64);
-            let _has_elapsed = timeout(pause, zk.session().ended()).await;
+            let delay = Duration::from_micros(spec.max_bytes as u64);
+            let _has_elapsed = timeout(delay, zk.session().ended()).await;
         }
     }
 }
@@ -167,7 +167,7 @@ struct CacheUpdater<'a> {
     /// How many more children the root had than the copy, at the last check.
     uncached_children: i64,
     /// The time between the last check of the ACLs and the next check.
-    acl_pause: Duration,
+    acl_backoff: Duration,
     acl_checked_at: Instant,
 }
 
@@ -195,7 +195,7 @@ impl<'a> CacheUpdater<'a> {
             unreadable_paths: BTreeSet::new(),
             root_acl_version: None,
             uncached_children: 0,
-            acl_pause: acl_poll_interval(),
+            acl_backoff: acl_poll_interval(),
             acl_checked_at: now(),
         };
         updater.follow_changes().await
@@ -227,7 +227,7 @@ impl<'a> CacheUpdater<'a> {
     /// Handles events and checks the ACLs until there is a path to read.
     async fn wait_for_outdated_path(&mut self) -> Result<()> {
         loop {
-            let check_at = self.acl_checked_at + self.acl_pause;
+            let check_at = self.acl_checked_at + self.acl_backoff;
             if now() >= check_at {
                 self.check_acls().await?;
                 continue;
@@ -272,7 +272,7 @@ impl<'a> CacheUpdater<'a> {
         }
 
         self.acl_checked_at = now();
-        self.acl_pause = acl_poll_interval().min(self.acl_pause * 2);
+        self.acl_backoff = acl_poll_interval().min(self.acl_backoff * 2);
         Ok(())
     }
 
@@ -424,7 +424,7 @@ impl<'a> CacheUpdater<'a> {
                 path,
                 "the cache leaves out a znode until this client may read it"
             );
-            self.acl_pause = ACL_PAUSE_MIN;
+            self.acl_backoff = ACL_BACKOFF_MIN;
         }
     }
 

@@ -65,8 +65,10 @@ where
                 // The term has logged its loss.
                 Ok(()) | Err(Error::Lost(_)) => {}
                 Err(error) => {
-                    let paused = shutdown.token.run_until_cancelled(backoff.pause(error));
-                    paused.await.transpose()?;
+                    let waited = shutdown
+                        .token
+                        .run_until_cancelled(backoff.wait_after(error));
+                    waited.await.transpose()?;
                 }
             }
         }

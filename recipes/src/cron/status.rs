@@ -10,9 +10,9 @@ use tracing::{info, warn};
 use super::{CronOptions, Schedule};
 use crate::handler::{JobError, RetryAdvice};
 use crate::support::arguments::DURATION_MAX;
-use crate::support::attempts::doubled_pause;
+use crate::support::attempts::exponential_backoff;
 
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(3600);
+const BACKOFF_MAX: Duration = Duration::from_secs(3600);
 
 /// Limits the size of the znode.
 const ERROR_CHARS_MAX: usize = 500;
@@ -158,8 +158,8 @@ impl CronStatus {
             run.duration = duration;
             run.error = Some(error.to_string().chars().take(ERROR_CHARS_MAX).collect());
             run.postponed = error.is_snooze();
-            let pause = run.pause_after_failure(error.advice, options);
-            run.set_retry(pause.map(|pause| now + pause.min(DURATION_MAX)));
+            let delay = run.delay_after_failure(error.advice, options);
+            run.set_retry(delay.map(|delay| now + delay.min(DURATION_MAX)));
         }
     }
 
@@ -261,16 +261,16 @@ impl LastRun {
     }
 
     /// Returns `None` if the attempt that has failed was the last one.
-    fn pause_after_failure(&self, advice: RetryAdvice, options: &CronOptions) -> Option<Duration> {
+    fn delay_after_failure(&self, advice: RetryAdvice, options: &CronOptions) -> Option<Duration> {
         match advice {
             RetryAdvice::Snooze(delay) => Some(delay),
             _ if self.attempt >= options.max_attempts => None,
             RetryAdvice::Never => None,
             RetryAdvice::After(delay) => Some(delay),
-            RetryAdvice::AfterUsualPause => Some(doubled_pause(
+            RetryAdvice::AfterBackoff => Some(exponential_backoff(
                 options.backoff,
                 self.attempt.saturating_sub(1),
-                RETRY_PAUSE_MAX,
+                BACKOFF_MAX,
             )),
         }
     }

@@ -73,10 +73,10 @@ impl Candidacy {
         let shutdown = Shutdown::new(self.shutdown_grace);
         let terms = async {
             let mut backoff = RestartBackoff::after_restarts(0);
-            let mut pause = Duration::ZERO;
+            let mut delay = Duration::ZERO;
             let token = &shutdown.token;
             while let Some(leader) = token
-                .run_until_cancelled(self.campaign(pause).boxed())
+                .run_until_cancelled(self.campaign(delay).boxed())
                 .await
                 // The leadership can arrive together with the signal.
                 && !token.is_cancelled()
@@ -84,7 +84,7 @@ impl Candidacy {
                 let started_at = now();
                 let handler = GuardedHandler::spawn(path, leader?, &mut handler);
                 let (end, held) = handler.wait_for_end(&shutdown).await;
-                pause = choose_delay(&end, now() - started_at, &mut backoff).max(self.cooldown);
+                delay = choose_delay(&end, now() - started_at, &mut backoff).max(self.cooldown);
                 release_after_handler(held).await;
             }
             Ok(())
@@ -92,17 +92,17 @@ impl Candidacy {
         shutdown.supervise(path, signal, terms).await
     }
 
-    /// Waits for `pause`, and then for the leadership. Fails only if no attempt can succeed.
-    async fn campaign(&self, pause: Duration) -> Result<LeaderGuard> {
+    /// Waits for `delay`, and then for the leadership. Fails only if no attempt can succeed.
+    async fn campaign(&self, delay: Duration) -> Result<LeaderGuard> {
         let lock_queue = &self.lock_queue;
-        if let Ok(error) = timeout(pause, wait_for_close(&lock_queue.zk)).await {
+        if let Ok(error) = timeout(delay, wait_for_close(&lock_queue.zk)).await {
             return Err(error);
         }
         let mut backoff = TaskBackoff::new(&lock_queue.zk, &lock_queue.directory);
         loop {
             match record_lock_times("leader", lock_queue.acquire(self.kind)).await {
                 Ok(held) => return Ok(LeaderGuard(held)),
-                Err(error) => backoff.pause(error).await?,
+                Err(error) => backoff.wait_after(error).await?,
             }
         }
     }
@@ -113,7 +113,7 @@ fn choose_delay(end: &AttemptEnd, run_time: Duration, backoff: &mut RestartBacko
     match end {
         AttemptEnd::Failed(error) => match error.advice.delay() {
             Some(delay) => delay.max(RESTART_BACKOFF_MIN),
-            None => backoff.next_pause(run_time),
+            None => backoff.next_delay(run_time),
         },
         _ => TERM_INTERVAL_MIN.saturating_sub(run_time),
     }

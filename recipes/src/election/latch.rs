@@ -213,8 +213,8 @@ impl LeaderLatch {
             loop {
                 let Err(error) = run_candidate(&lock_queue, &sender, &released).await;
                 sender.send_replace(CandidateStatus::Failed(error.clone()));
-                let paused = backoff.pause(error).await;
-                if paused.is_err() {
+                let waited = backoff.wait_after(error).await;
+                if waited.is_err() {
                     return;
                 }
             }

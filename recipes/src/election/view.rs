@@ -156,7 +156,7 @@ impl LeaderWatch {
     async fn next(&mut self) -> Option<Result<Option<Participant>>> {
         loop {
             if let Some(Err(error)) = &self.reported {
-                self.backoff.pause(error.clone()).await.ok()?;
+                self.backoff.wait_after(error.clone()).await.ok()?;
             }
             if let Some(change) = self.change.take() {
                 wait_for_event(change).await;

@@ -277,7 +277,7 @@ impl KeepAliveTask {
                 biased;
                 () = stop.cancelled() => {}
                 Ok(()) = self.desired_data.changed() => {}
-                paused = backoff.pause(error) => paused?,
+                waited = backoff.wait_after(error) => waited?,
             }
         }
         Ok(())

@@ -185,10 +185,10 @@ impl TtlRenewer {
     /// Renews the znode in a loop. After each renewal, sends the time until which the servers keep
     /// the znode to `valid_until`.
     async fn renew_periodically(mut self, valid_until: watch::Sender<Instant>) {
-        let pause_max = (self.ttl / 20).clamp(PAUSE_MIN, PAUSE_MAX);
+        let backoff_max = (self.ttl / 20).clamp(BACKOFF_MIN, BACKOFF_MAX);
         let policy = RetryPolicy::until_answered()
-            .backoff(PAUSE_MIN)
-            .max_backoff(pause_max);
+            .backoff(BACKOFF_MIN)
+            .max_backoff(backoff_max);
         // Retry after any number of lost connections. A server has accepted this data before, so
         // its length cannot be their cause.
         self.zk = self.zk.with_retry(policy.max_connection_losses(u32::MAX));
@@ -203,8 +203,8 @@ impl TtlRenewer {
                 continue;
             };
 
-            let paused = backoff.pause(error).await;
-            if let Err(error) = paused {
+            let waited = backoff.wait_after(error).await;
+            if let Err(error) = waited {
                 warn!(path = self.path, %error, "the znode is no longer renewed");
                 return;
             }
@@ -268,5 +268,5 @@ impl TtlRenewer {
 }
 
 /// The limits of the backoff after a failed renewal.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);

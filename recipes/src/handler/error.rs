@@ -79,7 +79,7 @@ pub struct JobError {
 /// When a failed job should be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RetryAdvice {
-    AfterUsualPause,
+    AfterBackoff,
     After(Duration),
     Never,
     /// After this delay, and the attempt does not count.
@@ -91,7 +91,7 @@ impl RetryAdvice {
     pub(crate) const fn delay(self) -> Option<Duration> {
         match self {
             Self::After(delay) | Self::Snooze(delay) => Some(delay),
-            Self::AfterUsualPause | Self::Never => None,
+            Self::AfterBackoff | Self::Never => None,
         }
     }
 }
@@ -136,7 +136,7 @@ impl<E: Into<BoxError>> From<E> for JobError {
     fn from(cause: E) -> Self {
         Self {
             cause: cause.into(),
-            advice: RetryAdvice::AfterUsualPause,
+            advice: RetryAdvice::AfterBackoff,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::attempts::doubled_pause;
+use crate::support::attempts::exponential_backoff;
 
 /// The backoff grows within these limits.
 pub(crate) const RESTART_BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -23,12 +23,12 @@ impl RestartBackoff {
     }
 
     /// Returns the backoff after a handler that has run for `run_time`.
-    pub(crate) fn next_pause(&mut self, run_time: Duration) -> Duration {
+    pub(crate) fn next_delay(&mut self, run_time: Duration) -> Duration {
         if run_time >= HEALTHY_RUN_TIME {
             self.restarts = 0;
         }
-        let pause = doubled_pause(RESTART_BACKOFF_MIN, self.restarts, RESTART_BACKOFF_MAX);
+        let delay = exponential_backoff(RESTART_BACKOFF_MIN, self.restarts, RESTART_BACKOFF_MAX);
         self.restarts = self.restarts.saturating_add(1);
-        pause
+        delay
     }
 }

@@ -158,7 +158,7 @@ impl ClaimedJob {
         warn!(path = self.path(), %error, "{consequence}");
         let is_claim_lost = matches!(error, Error::Lost(_)) || error.session_end().is_some();
         if !is_claim_lost {
-            self.store.ready.pause_item(&self.claimed.name);
+            self.store.ready.skip_item_with_backoff(&self.claimed.name);
         }
     }
 
@@ -198,9 +198,7 @@ impl ClaimedJob {
             _ if failures >= options.max_attempts => None,
             RetryAdvice::Never => None,
             RetryAdvice::After(delay) | RetryAdvice::Snooze(delay) => Some(delay.min(DURATION_MAX)),
-            RetryAdvice::AfterUsualPause => {
-                Some(rng().random_range(options.backoff_range(failures)))
-            }
+            RetryAdvice::AfterBackoff => Some(rng().random_range(options.backoff_range(failures))),
         }
     }
 

@@ -258,7 +258,7 @@ impl JobStore {
         loop {
             match self.read_stats().await {
                 Ok(stats) => record_stats(&self.path, &stats),
-                Err(error) => backoff.pause(error).await?,
+                Err(error) => backoff.wait_after(error).await?,
             }
             tokio::time::sleep(EXPORT_INTERVAL).await;
         }

@@ -35,7 +35,7 @@ pub(super) async fn move_due_jobs(store: &JobStore) -> Result<Infallible> {
     let mut backoff = TaskBackoff::new(&store.zk, &store.path_of(JobDirectory::Delayed));
     loop {
         let Err(error) = watch_and_move(store).await;
-        backoff.pause(error).await?;
+        backoff.wait_after(error).await?;
     }
 }
 
@@ -218,7 +218,7 @@ impl JobMover<'_> {
                 if error.kind() != Some(&ErrorKind::QuotaExceeded) {
                     self.skipped.extend(job.iter().map(|job| job.name.clone()));
                 }
-                self.backoff.pause(error).await?;
+                self.backoff.wait_after(error).await?;
                 break;
             }
         }

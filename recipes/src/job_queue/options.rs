@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::error::Result;
 use crate::handler::SHUTDOWN_GRACE_DEFAULT;
 use crate::support::arguments::{check_duration, invalid_argument};
-use crate::support::attempts::doubled_pause;
+use crate::support::attempts::exponential_backoff;
 use crate::support::options::options;
 
 options! {
@@ -57,7 +57,8 @@ impl JobQueueOptions {
     /// The possible delays after this many failed attempts, from 1. This is "equal jitter" in
     /// Marc Brooker, "Exponential Backoff And Jitter" (2015).
     pub(super) fn backoff_range(&self, failures: u32) -> RangeInclusive<Duration> {
-        let longest = doubled_pause(self.backoff, failures, self.max_backoff).min(self.max_backoff);
+        let longest =
+            exponential_backoff(self.backoff, failures, self.max_backoff).min(self.max_backoff);
         longest / 2..=longest
     }
 }

@@ -32,7 +32,7 @@ pub(super) async fn renew_when_due(store: &JobStore) -> Result<Infallible> {
     let mut backoff = TaskBackoff::new(&zk, &path);
     loop {
         if let Err(error) = renew_if_due(store, &zk, &path).await {
-            backoff.pause(error).await?;
+            backoff.wait_after(error).await?;
         }
         sleep(acl_poll_interval()).await;
     }

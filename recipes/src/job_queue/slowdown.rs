@@ -19,11 +19,11 @@ use crate::support::clock::from_unix_ms;
 
 /// After a failure, a slot stays empty this long for each job that the others have finished since
 /// this worker's last success.
-const PAUSE_PER_SUCCESS: Duration = Duration::from_millis(10);
+const BACKOFF_PER_SUCCESS: Duration = Duration::from_millis(10);
 
 /// The longest time for which a slot stays empty. If no worker has finished a job for this time,
 /// the others are probably failing too, and this worker does not slow down.
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// The version of `done` at the last success of one worker.
 #[derive(Debug)]
@@ -39,20 +39,20 @@ impl LastSuccess {
     }
 
     /// How long the slot of a failed job should stay empty.
-    pub(super) async fn read_pause(&self, store: &JobStore) -> Result<Duration> {
+    pub(super) async fn read_backoff(&self, store: &JobStore) -> Result<Duration> {
         let zk = store.zk.retrying();
         let read_done = async { Ok(zk.exists(store.path_of(JobDirectory::Done)).await?) };
         let (now, done) = try_join(read_clock(&zk), read_done).await?;
-        Ok(done.map_or(Duration::ZERO, |done| self.pause_at(now, &done)))
+        Ok(done.map_or(Duration::ZERO, |done| self.backoff_at(now, &done)))
     }
 
-    fn pause_at(&self, now: SystemTime, done: &Stat) -> Duration {
-        if from_unix_ms(done.mtime) + PAUSE_MAX <= now {
+    fn backoff_at(&self, now: SystemTime, done: &Stat) -> Duration {
+        if from_unix_ms(done.mtime) + BACKOFF_MAX <= now {
             return Duration::ZERO;
         }
         let successes = done.version.wrapping_sub(self.0.load(Relaxed));
         let successes = u32::try_from(successes).unwrap_or(0);
-        (PAUSE_PER_SUCCESS * successes).min(PAUSE_MAX)
+        (BACKOFF_PER_SUCCESS * successes).min(BACKOFF_MAX)
     }
 }
 
@@ -61,8 +61,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slot_pauses_only_for_recent_successes_of_others() {
-        for (own_version, version, age_ms, pause_ms) in [
+    fn a_slot_backs_off_only_for_recent_successes_of_others() {
+        for (own_version, version, age_ms, backoff_ms) in [
             (5, 5, 0, 0),
             (5, 8, 0, 30),
             (5, 5000, 1999, 2000),
@@ -74,10 +74,10 @@ mod tests {
                 version,
                 ..Stat::default()
             };
-            let pause = LastSuccess(own_version.into()).pause_at(from_unix_ms(age_ms), &done);
+            let backoff = LastSuccess(own_version.into()).backoff_at(from_unix_ms(age_ms), &done);
             assert_eq!(
-                pause,
-                Duration::from_millis(pause_ms),
+                backoff,
+                Duration::from_millis(backoff_ms),
                 "{version} after {own_version}"
             );
         }

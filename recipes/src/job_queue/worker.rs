@@ -123,7 +123,7 @@ impl Worker {
         let done = loop {
             match prepare().await {
                 Ok(done) => break done,
-                Err(error) => backoff.pause(error).await?,
+                Err(error) => backoff.wait_after(error).await?,
             }
         };
         let source = ClaimSource {
@@ -156,7 +156,7 @@ impl Worker {
                 .await
             {
                 Ok(claimed) => return Ok(claimed),
-                Err(error) => self.consumer.pause_after(error).await?,
+                Err(error) => self.consumer.back_off_after(error).await?,
             }
         }
     }
@@ -308,7 +308,7 @@ impl JobSlot {
         if matches!(result, HandlerResult::Failed | HandlerResult::Dead) {
             self.shutdown
                 .token
-                .run_until_cancelled(self.pause_after_failure())
+                .run_until_cancelled(self.back_off_after_failure())
                 .await;
         }
     }
@@ -335,10 +335,10 @@ impl JobSlot {
         }
     }
 
-    async fn pause_after_failure(&self) {
-        match self.last_success.read_pause(&self.store).await {
+    async fn back_off_after_failure(&self) {
+        match self.last_success.read_backoff(&self.store).await {
             Ok(Duration::ZERO) => {}
-            Ok(pause) => sleep(pause).await,
+            Ok(backoff) => sleep(backoff).await,
             // The next claim meets the same error, and reports it.
             Err(error) => debug!(%error, "cannot compare this worker with the others"),
         }

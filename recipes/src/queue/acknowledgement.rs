@@ -89,7 +89,7 @@ async fn remove_claimed_items(
         Some(end) if error.outcome() == Outcome::NotApplied => LossReason::SessionEnded(end),
         _ if is_missing(&error) => LossReason::Removed,
         _ => {
-            owner.queue.pause_item(&owner.name);
+            owner.queue.skip_item_with_backoff(&owner.name);
             return Err(error.into());
         }
     };

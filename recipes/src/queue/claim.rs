@@ -124,7 +124,7 @@ impl Claim {
         let loss = self.term.loss();
         let is_own = nodes.is_some() && loss.is_none_or(|lost| lost.reason == LossReason::TimeOver);
         if is_own && !self.queue.options.backoff.is_zero() {
-            self.queue.pause_item(&self.name);
+            self.queue.skip_item_with_backoff(&self.name);
         }
     }
 

@@ -83,7 +83,7 @@ pub(super) fn consume<S: ItemSource>(
         move |(mut consumer, last_error)| async move {
             if let Some(error) = last_error {
                 // The application has received the error that ends the stream.
-                consumer.pause_after(error).await.ok()?;
+                consumer.back_off_after(error).await.ok()?;
             }
             let batch = consumer.next_batch(count).await;
             let error = batch.as_ref().err().cloned();
@@ -113,9 +113,9 @@ impl<S: ItemSource> Consumer<S> {
     }
 
     /// Waits after an error of [`next_batch`](Self::next_batch). Fails if no attempt can succeed.
-    pub(crate) async fn pause_after(&mut self, error: Error) -> Result<()> {
-        if needs_pause(&error) {
-            self.backoff.pause(error).await?;
+    pub(crate) async fn back_off_after(&mut self, error: Error) -> Result<()> {
+        if needs_backoff(&error) {
+            self.backoff.wait_after(error).await?;
         }
         Ok(())
     }
@@ -139,7 +139,7 @@ impl<S: ItemSource> Consumer<S> {
                 Err(error) if count > 1 && error.kind() == Some(&ErrorKind::QuotaExceeded) => {
                     count = 1;
                 }
-                Err(error) if is_harmless(&error) => self.backoff.pause(error).await?,
+                Err(error) if is_harmless(&error) => self.backoff.wait_after(error).await?,
                 result => return result,
             }
         }
@@ -228,7 +228,7 @@ fn is_harmless(error: &Error) -> bool {
 /// Whether the consumer backs off after this error. A removal without an idempotency key fails
 /// after a single lost reply. The backoff would mistake that for a request that keeps breaking the
 /// connection, and would stop the consumer for a minute.
-fn needs_pause(error: &Error) -> bool {
+fn needs_backoff(error: &Error) -> bool {
     !matches!(error, Error::Client(cause)
         if cause.op() == OpCode::MULTI && cause.kind() == ErrorKind::ConnectionLoss)
 }

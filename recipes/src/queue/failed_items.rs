@@ -13,41 +13,41 @@ use tokio::time::Instant;
 use super::state::QueueState;
 use super::watched_children::ItemKeyAndName;
 use crate::support::arguments::DURATION_MAX;
-use crate::support::attempts::doubled_pause;
+use crate::support::attempts::exponential_backoff;
 use crate::support::clock::now;
 
 /// The backoff of a failed item grows within these limits, unless the option `backoff` is longer.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const BACKOFF_MIN: Duration = Duration::from_millis(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// The items that the local consumers have failed on, or could not read.
 #[derive(Debug, Default)]
 pub(super) struct FailedItems {
-    pauses: BTreeMap<ItemKeyAndName, ItemPause>,
+    backoffs: BTreeMap<ItemKeyAndName, ItemBackoff>,
     /// Whether a fresh item goes next. Otherwise, slow failures could take all of a consumer's
     /// time.
     is_fresh_next: bool,
 }
 
 #[derive(Debug)]
-struct ItemPause {
+struct ItemBackoff {
     failures: u32,
     end: Instant,
 }
 
 impl FailedItems {
     pub(super) fn is_empty(&self) -> bool {
-        self.pauses.is_empty()
+        self.backoffs.is_empty()
     }
 
     /// Returns `None` for a fresh item.
-    pub(super) fn pause_end(&self, item: &ItemKeyAndName) -> Option<Instant> {
-        Some(self.pauses.get(item)?.end)
+    pub(super) fn backoff_end(&self, item: &ItemKeyAndName) -> Option<Instant> {
+        Some(self.backoffs.get(item)?.end)
     }
 
     /// Forgets the items that have left the queue.
     pub(super) fn retain_items(&mut self, items: &BTreeSet<ItemKeyAndName>) {
-        self.pauses.retain(|item, _| items.contains(item));
+        self.backoffs.retain(|item, _| items.contains(item));
     }
 
     /// Returns a failed item whose backoff is over, unless the first fresh item goes before it.
@@ -61,11 +61,11 @@ impl FailedItems {
             return None;
         }
         let ((_, name), _) = self
-            .pauses
+            .backoffs
             .iter()
-            .filter(|(item, pause)| pause.end <= now() && !claimed.contains(item))
+            .filter(|(item, backoff)| backoff.end <= now() && !claimed.contains(item))
             .filter(|(item, _)| first_fresh.is_none_or(|fresh| *item < fresh))
-            .min_by_key(|(_, pause)| pause.end)?;
+            .min_by_key(|(_, backoff)| backoff.end)?;
         Some(name.clone())
     }
 }
@@ -78,11 +78,15 @@ impl QueueState {
     }
 
     /// Makes the local consumers skip an item for a backoff that doubles with each call.
-    pub(crate) fn pause_item(&self, name: &str) {
+    pub(crate) fn skip_item_with_backoff(&self, name: &str) {
         let item = self.item_key(name);
-        let failures = item.and_then(|item| Some(self.failed_items().pauses.get(&item)?.failures));
-        let first = self.options.backoff.max(PAUSE_MIN);
-        self.skip_item(name, doubled_pause(first, failures.unwrap_or(0), PAUSE_MAX));
+        let failures =
+            item.and_then(|item| Some(self.failed_items().backoffs.get(&item)?.failures));
+        let first = self.options.backoff.max(BACKOFF_MIN);
+        self.skip_item(
+            name,
+            exponential_backoff(first, failures.unwrap_or(0), BACKOFF_MAX),
+        );
     }
 
     /// Makes the local consumers skip an item for this time.
@@ -92,9 +96,9 @@ impl QueueState {
         };
         let end = now() + time.min(DURATION_MAX);
         let mut failed = self.failed_items();
-        let failures = failed.pauses.get(&item).map_or(0, |last| last.failures);
+        let failures = failed.backoffs.get(&item).map_or(0, |last| last.failures);
         let failures = failures.saturating_add(1);
-        failed.pauses.insert(item, ItemPause { failures, end });
+        failed.backoffs.insert(item, ItemBackoff { failures, end });
         failed.is_fresh_next = true;
     }
 

@@ -47,7 +47,7 @@ impl QueueState {
             Err(error) => {
                 let path = self.item_path(&name);
                 warn!(path, %error, "cannot decode the item; leaving it to other consumers");
-                self.pause_item(&name);
+                self.skip_item_with_backoff(&name);
                 None
             }
         }

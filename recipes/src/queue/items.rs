@@ -218,7 +218,7 @@ impl QueueState {
         loop {
             match self.try_put_back(name, czxid, data, acl).await {
                 Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => {
-                    backoff.pause(error).await?;
+                    backoff.wait_after(error).await?;
                 }
                 result => return result,
             }

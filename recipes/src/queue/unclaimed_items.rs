@@ -153,14 +153,14 @@ impl UnclaimedItems {
                 // An ACL can hide a claim and its deletion from the watch.
                 self.refresh().await?;
                 if !self.claims.names.contains(&item) {
-                    self.queue.pause_item(name);
+                    self.queue.skip_item_with_backoff(name);
                 }
             }
             ErrorKind::SessionEnded(_) => {}
-            _ if is_write_conflict(error) => self.queue.pause_item(name),
+            _ if is_write_conflict(error) => self.queue.skip_item_with_backoff(name),
             _ => {
                 warn!(path, %error, "cannot take the item; retrying after a backoff");
-                self.queue.pause_item(name);
+                self.queue.skip_item_with_backoff(name);
             }
         }
         Ok(())
@@ -193,7 +193,7 @@ impl UnclaimedItems {
         let now_ms = to_unix_ms(wall_clock_now());
         let unclaimed = self.items.names.difference(&self.claims.names);
         unclaimed
-            .filter(|item| failed.pause_end(item).is_none())
+            .filter(|item| failed.backoff_end(item).is_none())
             .take_while(move |(key, _)| time_until_due(*key, now_ms).is_zero())
     }
 
@@ -202,7 +202,7 @@ impl UnclaimedItems {
         let failed = self.queue.failed_items();
         let mut waits = Vec::new();
         for item in self.items.names.difference(&self.claims.names) {
-            let Some(end) = failed.pause_end(item) else {
+            let Some(end) = failed.backoff_end(item) else {
                 let (key, _) = item;
                 waits.push(time_until_due(*key, to_unix_ms(wall_clock_now())));
                 break;

@@ -72,7 +72,7 @@ pub(crate) async fn repeat<T, F: Future<Output = Result<Attempt<T>>>>(
                 if outcome == Outcome::NotApplied {
                     outcome = error.outcome();
                 }
-                retry.pause(error.with_outcome(outcome)).await?;
+                retry.back_off_after(error.with_outcome(outcome)).await?;
             }
             Err(error) => return Err(error),
         }
@@ -162,7 +162,11 @@ pub(crate) async fn wait_for_event<F: Future>(watch: F) -> Option<F::Output> {
 
 /// Exponential backoff: `first`, doubled for each earlier failure, but at most `max`. If `first` is
 /// longer than `max`, the result is `first`.
-pub(crate) fn doubled_pause(first: Duration, earlier_failures: u32, max: Duration) -> Duration {
+pub(crate) fn exponential_backoff(
+    first: Duration,
+    earlier_failures: u32,
+    max: Duration,
+) -> Duration {
     let doubled = first.saturating_mul(2_u32.saturating_pow(earlier_failures));
     doubled.min(max).max(first)
 }
@@ -190,7 +194,7 @@ impl TaskBackoff {
 
     /// Logs a warning and waits. Returns an error only if no attempt can ever succeed: an argument
     /// is invalid, or the handle gets no further session.
-    pub(crate) async fn pause(&mut self, error: Error) -> Result<()> {
+    pub(crate) async fn wait_after(&mut self, error: Error) -> Result<()> {
         if error.is_invalid_argument() {
             warn!(path = self.path, %error, "a recipe has stopped");
             return Err(error);
@@ -234,6 +238,6 @@ mod tests {
         // The session of this client stands for one whose end the server has not confirmed yet.
         let live = server.client().await.unwrap();
         let mut backoff = TaskBackoff::new(&live, "/");
-        assert!(backoff.pause(refusal.into()).await.is_err());
+        assert!(backoff.wait_after(refusal.into()).await.is_err());
     }
 }

@@ -273,10 +273,10 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
             }
             match end {
                 Ok(report) if report.end == WorkEnd::Lost => {}
-                Ok(report) => sleep(restart_backoff.next_pause(report.run_time)).await,
+                Ok(report) => sleep(restart_backoff.next_delay(report.run_time)).await,
                 Err(error) => {
                     failure = Some(Arc::clone(&self.health.failures));
-                    if let Err(error) = backoff.pause(error).await {
+                    if let Err(error) = backoff.wait_after(error).await {
                         let _has_stream = self.slots.send(Err(error)).await;
                         return;
                     }

@@ -384,8 +384,8 @@ impl TimeLease {
         let watcher = self.zk.session_runtime().spawn(async move {
             let mut backoff = TaskBackoff::new(&lease.zk, watched.path());
             while let Ok(Err(error)) = watched.run(lease.watch_record(&watched, end)).await {
-                let paused = watched.run(backoff.pause(error)).await;
-                if let Ok(Err(_)) = paused {
+                let waited = watched.run(backoff.wait_after(error)).await;
+                if let Ok(Err(_)) = waited {
                     // The client is closed. The lease still lasts until its end.
                     return;
                 }

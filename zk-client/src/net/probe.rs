@@ -42,7 +42,7 @@ pub(crate) async fn find_replacement(
     let recovery_timeout = step + answer_timeout.min(PROBE_TIMEOUT);
     let suspect = suspect.as_ref();
     let suspect_address = suspect.map(|suspect| suspect.address);
-    let mut pause = step * 2;
+    let mut backoff = step * 2;
     loop {
         let search = async {
             let server = find_writable(&hosts, suspect_address, &dialer, step).await?;
@@ -58,8 +58,8 @@ pub(crate) async fn find_replacement(
                 return server;
             },
         }
-        sleep(pause).await;
-        pause = pause.saturating_mul(2).min(PAUSE_MAX);
+        sleep(backoff).await;
+        backoff = backoff.saturating_mul(2).min(BACKOFF_MAX);
     }
 }
 
@@ -157,6 +157,6 @@ const NOT_SERVING_TEXT: &str = "This ZooKeeper instance is not currently serving
 const READ_ONLY_TEXT: &str = "READ-ONLY mode";
 
 /// The longest delay between two rounds (`ClientCnxn.pingRwServer`, 3.9.5).
-const PAUSE_MAX: Duration = Duration::from_secs(60);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBES_MAX: usize = 16;

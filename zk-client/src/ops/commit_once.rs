@@ -301,7 +301,7 @@ impl IdempotencyKey {
                 (Outcome::NotApplied, ..) => outcome = error.outcome(),
                 (Outcome::Unknown, ..) => {}
             }
-            match retry.pause(error.with_outcome(outcome)).await {
+            match retry.back_off_after(error.with_outcome(outcome)).await {
                 Ok(()) => {}
                 Err(error) if outcome == Outcome::NotApplied => return Err(error),
                 Err(error) => return self.abort(error).await,
@@ -334,8 +334,8 @@ impl IdempotencyKey {
                 Ok(_) => return Err(cause.with_outcome(Outcome::NotApplied)),
                 Err(error) if error.kind() == ErrorKind::BadVersion => break,
                 Err(error) => {
-                    let paused = retry.pause(error).await;
-                    paused.map_err(|error| self.unknown_outcome_error(&error))?;
+                    let waited = retry.back_off_after(error).await;
+                    waited.map_err(|error| self.unknown_outcome_error(&error))?;
                 }
             }
         }

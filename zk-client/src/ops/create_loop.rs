@@ -159,7 +159,7 @@ impl CreateLoop {
                 if self.is_parent_missing(&error) {
                     missing_parents.create(&self.create, error).await?;
                 } else if self.create.handle.is_retry_enabled() {
-                    self.retry.pause(error).await?;
+                    self.retry.back_off_after(error).await?;
                 } else {
                     return Err(error);
                 }
@@ -186,7 +186,7 @@ impl CreateLoop {
                     return Err(error);
                 }
                 let error = error.with_outcome(Outcome::NotApplied);
-                self.retry.pause(error).await?;
+                self.retry.back_off_after(error).await?;
             }
             Err(error) if self.can_continue_in_next_session(&error) => {
                 self.switch_to_next_session().await?;

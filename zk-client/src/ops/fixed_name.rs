@@ -59,7 +59,7 @@ async fn run_until_created(
             ErrorKind::NoNode => missing_parents.create(create, error).await?,
             ErrorKind::SessionEnded(_) if create.handle.pinned_session().is_none() => {}
             ErrorKind::NotReadOnly if create.handle.is_retry_enabled() => {
-                retry.pause(error).await?
+                retry.back_off_after(error).await?
             }
             _ => return Err(error),
         }
@@ -133,7 +133,9 @@ async fn create_without_key(
                 Err(error) => return Err(error.with_outcome(Outcome::Unknown)),
             }
         }
-        retry.pause(error.with_outcome(Outcome::NotApplied)).await?;
+        retry
+            .back_off_after(error.with_outcome(Outcome::NotApplied))
+            .await?;
     }
 }
 

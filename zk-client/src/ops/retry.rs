@@ -93,7 +93,7 @@ impl RetryPolicy {
 }
 
 /// Prevents a busy loop, and lets a first delay of zero grow.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
+const BACKOFF_MIN: Duration = Duration::from_millis(1);
 const CONNECTION_LOSSES_MAX: u32 = 8;
 const SHORT_REQUEST_BYTES_MAX: usize = 4096;
 
@@ -129,7 +129,9 @@ impl Deadline {
 /// let mut retry = zk.retry();
 /// loop {
 ///     match zk.create("/ready", "").await {
-///         Err(error) if error.kind() != ErrorKind::NodeExists => retry.pause(error).await?,
+///         Err(error) if error.kind() != ErrorKind::NodeExists => {
+///             retry.back_off_after(error).await?;
+///         }
 ///         _ => break,
 ///     }
 /// }
@@ -139,7 +141,7 @@ impl Deadline {
 pub struct Retry {
     handle: Handle,
     pub(crate) deadline: Deadline,
-    last_pause: Duration,
+    last_backoff: Duration,
     connection_losses: u32,
 }
 
@@ -149,7 +151,7 @@ impl Retry {
         Self {
             handle: handle.clone(),
             deadline: Deadline::after(timeout.or(handle.timeout())),
-            last_pause: Duration::ZERO,
+            last_backoff: Duration::ZERO,
             connection_losses: 0,
         }
     }
@@ -169,53 +171,53 @@ impl Retry {
     /// Returns `error` if the policy allows no further attempt, or if a retry cannot help. A retry
     /// can help after a lost connection, a timeout, or the refusal of a server that is overloaded
     /// or has no quorum.
-    pub async fn pause(&mut self, error: Error) -> Result<()> {
+    pub async fn back_off_after(&mut self, error: Error) -> Result<()> {
         if error.kind() == ErrorKind::ConnectionLoss {
             self.connection_losses += 1;
         }
-        let pause = self.next_pause();
+        let backoff = self.next_backoff();
         let policy = self.handle.retry_policy();
         let may_retry = error.is_transient()
             && policy.allows_connection_losses(&error, self.connection_losses)
-            && self.deadline.remaining().is_none_or(|left| pause < left);
+            && self.deadline.remaining().is_none_or(|left| backoff < left);
         if !may_retry {
             return Err(error);
         }
-        self.sleep(pause).await;
+        self.sleep(backoff).await;
         Ok(())
     }
 
     /// Sleeps for the next delay of the backoff, even if the policy allows no further attempt. The
     /// handle of a [`SessionRef`](crate::SessionRef) waits only until its session has ended.
     pub async fn back_off(&mut self) {
-        let pause = self.next_pause();
-        self.sleep(pause).await;
+        let backoff = self.next_backoff();
+        self.sleep(backoff).await;
     }
 
-    fn next_pause(&mut self) -> Duration {
+    fn next_backoff(&mut self) -> Duration {
         let client = self.handle.shared_state();
         let policy = self.handle.retry_policy();
         let min = policy.backoff.unwrap_or(client.backoff);
         let max = policy.max_backoff.unwrap_or(client.max_backoff);
-        self.last_pause = self
-            .last_pause
+        self.last_backoff = self
+            .last_backoff
             .saturating_mul(2)
             .max(min)
             .min(max)
-            .max(PAUSE_MIN);
+            .max(BACKOFF_MIN);
         let jitter = client
             .random
             .with_rng(|random| random.random_range(0.0..=0.5));
-        self.last_pause - self.last_pause.mul_f64(jitter)
+        self.last_backoff - self.last_backoff.mul_f64(jitter)
     }
 
-    async fn sleep(&self, pause: Duration) {
+    async fn sleep(&self, backoff: Duration) {
         match self.handle.pinned_session() {
-            None => tokio::time::sleep(pause).await,
+            None => tokio::time::sleep(backoff).await,
             // If the session has ended, the next attempt fails at once.
             Some(session) => tokio::select! {
                 biased;
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(backoff) => {}
                 () = session.end_token().cancelled() => {}
             },
         }
@@ -252,7 +254,7 @@ pub(crate) fn send_with_retry<T: Send + 'static>(
             if outcome == Outcome::Unknown && !is_idempotent(&request) {
                 return Err(error);
             }
-            retry.pause(error).await?;
+            retry.back_off_after(error).await?;
             let mut outgoing = OutgoingRequest::new(request.clone(), retry.deadline.remaining());
             outgoing.watcher = watcher;
             reply = outgoing.send_once(handle.clone(), OverloadPolicy::Wait, convert);

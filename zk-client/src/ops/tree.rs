@@ -207,7 +207,7 @@ impl Handle {
                 Err(error) if error.kind() == ErrorKind::NodeExists => return Ok(()),
                 // The next iteration shows whether the znode exists.
                 Err(error) if error.outcome() == Outcome::Unknown && self.is_retry_enabled() => {
-                    retry.pause(error).await?;
+                    retry.back_off_after(error).await?;
                 }
                 Err(error) => return Err(error),
             }

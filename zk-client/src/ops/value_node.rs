@@ -6,7 +6,7 @@
 //! turns.
 #![expect(
     clippy::disallowed_methods,
-    reason = "a pause depends on the time of a write"
+    reason = "the backoff depends on the time of a write"
 )]
 
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -35,7 +35,7 @@ const BACKOFF_FACTOR_MAX: u32 = 64;
 
 /// Limits the backoff after a write that was slow, for example because the client reconnected. With
 /// a much lower limit, clients of a slow ensemble would conflict all the time.
-const CONFLICT_PAUSE_MAX: Duration = Duration::from_secs(1);
+const CONFLICT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 const CONTAINER_WARNING: &str = "if this znode is a container, the servers can delete its value; \
                                  give the client the permission CREATE to prevent that";
@@ -167,7 +167,7 @@ impl ValueNode {
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         let mut node = self.zk.get(&*self.path).optional().await?;
         let mut is_synced = false;
-        let mut has_paused = false;
+        let mut has_backed_off = false;
         loop {
             let (data, result) = change(node.as_ref())?;
             let Some(data) = data else {
@@ -195,13 +195,15 @@ impl ValueNode {
             node = next.await?;
             // The first write after a backoff usually loses against a client that writes all the
             // time. The second one follows at once, so that no client waits forever.
-            if has_paused {
-                has_paused = false;
+            if has_backed_off {
+                has_backed_off = false;
                 continue;
             }
             let write_time = sent.elapsed();
-            has_paused = self.pause_after_conflict(write_time, node.as_ref()).await;
-            if has_paused {
+            has_backed_off = self
+                .back_off_after_conflict(write_time, node.as_ref())
+                .await;
+            if has_backed_off {
                 node = self.zk.get(&*self.path).optional().await?;
             }
         }
@@ -249,14 +251,14 @@ impl ValueNode {
     }
 
     /// Backs off after a conflict with the write of `winner`. Returns `false` if it has not waited.
-    async fn pause_after_conflict(&self, write: Duration, winner: Option<&Node>) -> bool {
+    async fn back_off_after_conflict(&self, write: Duration, winner: Option<&Node>) -> bool {
         let backoff_factor = self.update_backoff_factor(|backoff_factor| backoff_factor * 2);
         // A hash replaces a random number, so that a simulation with the same seed repeats exactly.
         let mut hasher = DefaultHasher::new();
         (self.zk.session().id(), winner.map(|node| node.stat.mzxid)).hash(&mut hasher);
         let writes = (hasher.finish() >> 32) as u32 % backoff_factor;
         if writes > 0 {
-            tokio::time::sleep((write * writes).min(CONFLICT_PAUSE_MAX)).await;
+            tokio::time::sleep((write * writes).min(CONFLICT_BACKOFF_MAX)).await;
         }
         writes > 0
     }

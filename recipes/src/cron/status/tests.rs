@@ -64,7 +64,7 @@ impl Fleet {
 }
 
 #[test]
-fn the_pauses_grow_until_the_third_attempt_has_failed() {
+fn the_backoff_grows_until_the_third_attempt_has_failed() {
     let mut fleet = Fleet::hourly(CronOptions::default());
     for (attempt, seconds) in [(1, 0), (2, 10), (3, 30)] {
         assert_eq!(fleet.wait_for_attempt(), (UNIX_EPOCH + HOUR, attempt));
@@ -92,7 +92,7 @@ fn crashes_count_as_attempts_and_shutdowns_do_not() {
 }
 
 #[test]
-fn a_handler_can_name_the_pause_or_give_up() {
+fn a_handler_can_name_the_delay_or_give_up() {
     let mut fleet = Fleet::hourly(CronOptions::default());
     let (time, _) = fleet.wait_for_attempt();
     fleet.fail(JobError::retry_after(HOUR / 2, "busy"));
