@@ -87,7 +87,7 @@ impl Error {
             Self::Lost(lost) => match &lost.reason {
                 LossReason::Suspended | LossReason::LeaseExpired => true,
                 LossReason::SessionEnded(_) => !self.is_closed(),
-                LossReason::Unwatched(error) => error.is_unavailable(),
+                LossReason::WatchFailed(error) => error.is_unavailable(),
                 _ => false,
             },
             _ => false,
@@ -104,7 +104,7 @@ impl Error {
             Self::Lost(lost) => match &lost.reason {
                 LossReason::SessionEnded(SessionEnd::Closed | SessionEnd::Detached)
                 | LossReason::Stopped => true,
-                LossReason::Unwatched(error) => error.is_closed(),
+                LossReason::WatchFailed(error) => error.is_closed(),
                 _ => false,
             },
             _ => false,
@@ -283,7 +283,7 @@ pub enum LossReason {
     /// The duration of a [`TimeLease`](crate::TimeLease), or the timeout of the work on an item, is
     /// over.
     #[error("its time is over")]
-    TimeOver,
+    TimedOut,
     /// The holder has released the lock. This is not a loss. Only
     /// [`Term::ended`](crate::Term::ended) and work that was still running during the release
     /// report this reason.
@@ -298,5 +298,5 @@ pub enum LossReason {
     Stopped,
     /// The client can no longer watch the znode.
     #[error("cannot watch the znode: {0}")]
-    Unwatched(zk_client::Error),
+    WatchFailed(zk_client::Error),
 }

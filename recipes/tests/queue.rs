@@ -115,7 +115,7 @@ async fn a_consumer_that_takes_too_long_loses_the_item() {
     skip_time(timeout);
     assert!(!slow.is_held());
     slow.extend(timeout);
-    assert_eq!(or_timeout(slow.lost()).await.reason, LossReason::TimeOver);
+    assert_eq!(or_timeout(slow.lost()).await.reason, LossReason::TimedOut);
     let other = next_delivery(&mut b).await;
     assert_term_lost(&or_timeout(slow.ack()).await);
     or_timeout(other.ack()).await.unwrap();
@@ -501,7 +501,7 @@ async fn the_end_of_the_work_time_wakes_the_consumer() {
     let lost = tokio::spawn(async move { slow.lost().await });
     client.wait_for_replies().await;
     skip_time(timeout);
-    assert_eq!(or_timeout(lost).await.unwrap().reason, LossReason::TimeOver);
+    assert_eq!(or_timeout(lost).await.unwrap().reason, LossReason::TimedOut);
 }
 
 #[tokio::test]

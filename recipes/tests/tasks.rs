@@ -504,7 +504,7 @@ async fn a_time_lease_belongs_to_one_client_until_its_end() {
     let short = short.try_acquire().await.unwrap().unwrap();
     assert_eq!(zk.get(long.path()).await.unwrap().data, record);
     skip_time(HOUR / 6);
-    assert_eq!(or_timeout(short.lost()).await.reason, LossReason::TimeOver);
+    assert_eq!(or_timeout(short.lost()).await.reason, LossReason::TimedOut);
     assert!(long.is_held() && second.try_acquire().await.unwrap().is_none());
     first.acquire().await.unwrap().release().await.unwrap();
     assert_eq!(or_timeout(long.lost()).await.reason, LossReason::Removed);

@@ -210,7 +210,7 @@ fn guards_end_while_the_log_blocks() {
     });
     results.recv_timeout(HANG_TIMEOUT).unwrap();
     // The limit of the item has ended its term, because the session is valid for longer.
-    assert_eq!(job.loss().unwrap().reason, LossReason::TimeOver);
+    assert_eq!(job.loss().unwrap().reason, LossReason::TimedOut);
 }
 
 #[test]

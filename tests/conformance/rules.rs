@@ -29,7 +29,7 @@ use super::run::{CYCLE, SETTLE_TIME, TableCell, TestRun, WAIT_MAX, is_marker, re
 /// Running work stops (CURATOR-206), and no work begins afterwards.
 pub(super) fn a_loss_wakes_every_waiter(cell: &mut TableCell) -> Result<Verdict> {
     let reasons: &[_] = if (cell.describe)().properties().outlives_session {
-        &[LossReason::TimeOver, LossReason::Removed]
+        &[LossReason::TimedOut, LossReason::Removed]
     } else {
         &[
             LossReason::SessionEnded(SessionEnd::Expired),

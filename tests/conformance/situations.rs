@@ -160,7 +160,7 @@ pub(super) fn end_runtime(cell: &mut TableCell) -> Result<Verdict> {
     other.block_on(Box::pin(async move {
         if let Some(waiter) = waiter {
             let (lost, reason) = if run.recipe.properties().outlives_session {
-                (waiter.await?, LossReason::TimeOver)
+                (waiter.await?, LossReason::TimedOut)
             } else {
                 let lost = timeout(SETTLE_TIME, waiter)
                     .await

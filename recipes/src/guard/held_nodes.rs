@@ -249,7 +249,7 @@ async fn wait_for_node_deletion(session: &SessionRef, path: &str) -> LossReason 
             }
             Err(error) => match session.end() {
                 Some(end) => return LossReason::SessionEnded(end),
-                None => return LossReason::Unwatched(error),
+                None => return LossReason::WatchFailed(error),
             },
         }
     }

@@ -713,8 +713,8 @@ impl NodeTerm {
         let session_end = self.session().and_then(|session| session.end());
         let is_time_over = self.time_limit().is_some_and(|limit| limit <= now());
         match (self.fixed_deadline, session_end) {
-            _ if is_time_over => self.end(LossReason::TimeOver),
-            (Some(_), _) if is_late => self.end(LossReason::TimeOver),
+            _ if is_time_over => self.end(LossReason::TimedOut),
+            (Some(_), _) if is_late => self.end(LossReason::TimedOut),
             (None, Some(end)) => self.end(LossReason::SessionEnded(end)),
             (None, None) if is_late => self.end(LossReason::LeaseExpired),
             _ => {}
@@ -845,7 +845,7 @@ fn is_expected_loss(resource: Resource, reason: &LossReason) -> bool {
     match reason {
         LossReason::SessionEnded(end) => matches!(end, SessionEnd::Closed | SessionEnd::Detached),
         LossReason::Recalled | LossReason::Stopped => true,
-        LossReason::TimeOver => resource == Resource::Lease,
+        LossReason::TimedOut => resource == Resource::Lease,
         _ => false,
     }
 }

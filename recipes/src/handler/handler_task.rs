@@ -121,7 +121,7 @@ impl From<Result<Result<(), JobError>, Lost>> for AttemptEnd {
         match result {
             Ok(Ok(())) => Self::Done,
             Ok(Err(error)) => Self::Failed(error),
-            Err(lost) if lost.reason == LossReason::TimeOver => {
+            Err(lost) if lost.reason == LossReason::TimedOut => {
                 Self::Failed("the handler has exceeded its timeout".into())
             }
             Err(lost) => Self::Lost(lost),

@@ -122,7 +122,7 @@ impl Claim {
     pub(super) fn record_failure(&self) {
         let nodes = self.nodes.lock().unwrap_or_else(PoisonError::into_inner);
         let loss = self.term.loss();
-        let is_own = nodes.is_some() && loss.is_none_or(|lost| lost.reason == LossReason::TimeOver);
+        let is_own = nodes.is_some() && loss.is_none_or(|lost| lost.reason == LossReason::TimedOut);
         if is_own && !self.queue.options.backoff.is_zero() {
             self.queue.skip_item_with_backoff(&self.name);
         }
@@ -147,7 +147,7 @@ impl Claim {
         let is_collected = self.is_collected.swap(true, Ordering::Relaxed);
         if is_collected {
             self.term.wait_for_time_limit().await;
-            self.term.end(LossReason::TimeOver);
+            self.term.end(LossReason::TimedOut);
             self.record_failure();
         }
         drop(self.take_nodes());

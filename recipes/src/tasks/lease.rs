@@ -93,7 +93,7 @@ options! {
 /// changes the ids, the old id keeps the lease until its end.
 ///
 /// The fencing token grows with each renewal. A lost connection or an expired session does not end
-/// the lease. When its time is over, [`lost`](Term::lost) returns [`LossReason::TimeOver`].
+/// the lease. When its time is over, [`lost`](Term::lost) returns [`LossReason::TimedOut`].
 ///
 /// # Znodes
 /// ```text

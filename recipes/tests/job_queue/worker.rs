@@ -149,7 +149,7 @@ async fn a_timeout_fails_the_attempt_unless_the_handler_extends_it() {
     skip_time(Duration::from_secs(60));
 
     wait_for_counts(&jobs, [0, 1, 0, 1]).await;
-    assert_eq!(plain.job.ended().await.reason, LossReason::TimeOver);
+    assert_eq!(plain.job.ended().await.reason, LossReason::TimedOut);
     let dead = read_only_job(&jobs, JobState::Dead).await;
     assert!(dead.last_error.unwrap().message.contains("timeout"));
     extended.finish();
