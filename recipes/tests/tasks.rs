@@ -324,6 +324,25 @@ async fn only_a_task_with_a_standby_moves_without_waiting_for_settle() {
     assert_eq!(pool.status().await.unwrap()[0].worker, None);
 }
 
+#[tokio::test]
+async fn a_member_does_not_queue_behind_its_own_recalled_guard() {
+    let (_server, zk) = start_with_client().await;
+    let pool = task_pool(&zk);
+    pool.publish("a", &Task::new("")).await.unwrap();
+    let mut tasks = pool.join("host-1");
+    let recalled = next_task(&mut tasks).await;
+    pool.pause("a").await.unwrap();
+    or_timeout(recalled.lost()).await;
+    pool.resume("a").await.unwrap();
+
+    // The guard of a later task shows that the member has divided the tasks again.
+    pool.publish("b", &Task::new("")).await.unwrap();
+    let _later = next_task(&mut tasks).await;
+    assert_eq!(zk.children("/t/workers/a").await.unwrap().names.len(), 1);
+    drop(recalled);
+    assert_eq!(next_task(&mut tasks).await.name(), "a");
+}
+
 /// Waits until a member has joined, and has read all znodes.
 async fn wait_until_fresh(tasks: &Tasks, zk: &Handle) {
     while tasks.is_stale() {

@@ -196,12 +196,28 @@ impl PoolMember {
 
         let mut own_tasks = BTreeMap::new();
         for (name, stored) in &self.active_tasks {
-            if workers.get(name.as_str()) == Some(&self.group.id()) {
+            let is_own = workers.get(name.as_str()) == Some(&self.group.id());
+            if is_own && !self.is_giving_back(name, &elections) {
                 own_tasks.insert(name.clone(), stored.clone());
             }
             consume_budget().await;
         }
         own_tasks
+    }
+
+    /// Whether this member has recalled a task, and the old guard still exists. The member then
+    /// waits for the division that follows the guard's end. If it queued behind the guard, the task
+    /// would become its newest one. So it would recall that task again, and keep another recalled
+    /// task in the same way, without end.
+    fn is_giving_back(&self, name: &str, elections: &Snapshot) -> bool {
+        if self.candidates.contains_key(name) {
+            return false;
+        }
+        let session = self.pool.zk.session().id();
+        let election = self.pool.task_paths(name).workers;
+        elections.children(&election).any(|node| {
+            node.stat().ephemeral_owner == session.0 && node.data() == self.group.id().as_bytes()
+        })
     }
 
     /// See [`PoolDivision::workers`].
