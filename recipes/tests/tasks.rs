@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
+use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::{Acl, Client, ErrorKind, Handle, Id, Parents, Perms};
 use zk_recipes::tasks::{
@@ -343,6 +344,38 @@ async fn a_member_does_not_queue_behind_its_own_recalled_guard() {
     assert_eq!(next_task(&mut tasks).await.name(), "a");
 }
 
+#[tokio::test]
+async fn a_task_that_moves_away_and_back_keeps_its_backoff() {
+    let (_server, zk) = start_with_client().await;
+    let pool = task_pool(&zk);
+    for name in ["endless", "short"] {
+        pool.publish(name, &Task::new("")).await.unwrap();
+    }
+    let (sender, mut starts) = mpsc::unbounded_channel();
+    let handler = |task: TaskGuard, sender: mpsc::UnboundedSender<_>| async move {
+        match task.name() {
+            "short" => sender.send(tokio::time::Instant::now())?,
+            _ => task.stopping().await,
+        }
+        Ok(())
+    };
+    let shutdown = async {
+        // The backoff doubles from 50 ms, so it is 800 ms after the fifth start.
+        for _ in 0..4 {
+            or_timeout(starts.recv()).await;
+        }
+        let fifth = or_timeout(starts.recv()).await.unwrap();
+        let mut other = pool.join("host-2");
+        let moved = next_task(&mut other).await;
+        assert_eq!(moved.name(), "short");
+        drop((other, moved));
+        let sixth = or_timeout(starts.recv()).await.unwrap();
+        assert!(sixth - fifth >= Duration::from_millis(800));
+    };
+    let running = pool.run("host-1", shutdown, |task| handler(task, sender.clone()));
+    running.await.unwrap();
+}
+
 /// Waits until a member has joined, and has read all znodes.
 async fn wait_until_fresh(tasks: &Tasks, zk: &Handle) {
     while tasks.is_stale() {
@@ -463,7 +496,7 @@ async fn each_step_is_done_once_while_workers_fail() {
     zk.create("/out", "").await.unwrap();
     let task = Task::new("").standby(Standby::Warm);
     task_pool(&zk).publish("a", &task).await.unwrap();
-    let (errors, mut failed) = tokio::sync::mpsc::unbounded_channel();
+    let (errors, mut failed) = mpsc::unbounded_channel();
     let (mut clients, mut working) = (Vec::new(), Vec::new());
     for member in 0..3 {
         let client = ProxiedClient::connect(&server).await;

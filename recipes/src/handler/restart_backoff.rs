@@ -12,7 +12,7 @@ const RESTART_BACKOFF_MAX: Duration = Duration::from_secs(10);
 pub(crate) const HEALTHY_RUN_TIME: Duration = Duration::from_secs(60);
 
 /// The exponential backoff for a handler that has returned or failed, and will be restarted.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct RestartBackoff {
     restarts: u32,
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::{Stream, TryStreamExt, stream};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::{ErrorKind, Handle};
 
@@ -211,6 +211,13 @@ impl WorkReport {
     }
 }
 
+/// When some work may start again on this member, and the backoff for its next end.
+#[derive(Debug)]
+pub(super) struct LastRestart {
+    due: Instant,
+    backoff: RestartBackoff,
+}
+
 impl<G: Deref<Target = Term>> GuardSender<G> {
     /// Offers a guard to the stream until the result is dropped.
     pub(super) async fn offer(&self, guard: G) -> Arc<GuardSlot<G>> {
@@ -246,6 +253,19 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
     pub(super) async fn repeat<F>(
         &self,
         path: &str,
+        counter: Option<FailureCounter>,
+        attempt: impl FnMut() -> F,
+    ) where
+        F: Future<Output = Result<WorkReport>>,
+    {
+        self.repeat_after(&mut None, path, counter, attempt).await;
+    }
+
+    /// Like [`repeat`](Self::repeat), and continues the backoff of an earlier call.
+    pub(super) async fn repeat_after<F>(
+        &self,
+        last_restart: &mut Option<LastRestart>,
+        path: &str,
         mut counter: Option<FailureCounter>,
         mut attempt: impl FnMut() -> F,
     ) where
@@ -257,6 +277,12 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
             .as_ref()
             .map_or(0, |counter| counter.earlier_declines);
         let mut restart_backoff = RestartBackoff::after_restarts(declines);
+        if let Some(last) = last_restart
+            && now() < last.due + HEALTHY_RUN_TIME
+        {
+            restart_backoff = last.backoff;
+            sleep_until(last.due).await;
+        }
         // While this is set, the stream is stale.
         let mut failure = None;
         loop {
@@ -273,7 +299,14 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
             }
             match end {
                 Ok(report) if report.end == WorkEnd::Lost => {}
-                Ok(report) => sleep(restart_backoff.next_delay(report.run_time)).await,
+                Ok(report) => {
+                    let due = now() + restart_backoff.next_delay(report.run_time);
+                    *last_restart = Some(LastRestart {
+                        due,
+                        backoff: restart_backoff,
+                    });
+                    sleep_until(due).await;
+                }
                 Err(error) => {
                     failure = Some(Arc::clone(&self.health.failures));
                     if let Err(error) = backoff.wait_after(error).await {

@@ -22,14 +22,14 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::StreamExt;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::task::coop::consume_budget;
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::Stat;
 
 use super::TaskPool;
 use super::declines::Declines;
-use super::guard_stream::{GuardSender, Member, WorkReport};
+use super::guard_stream::{GuardSender, LastRestart, Member, WorkReport};
 use super::pool_division::PoolDivision;
 use super::task::{Standby, Task, TaskGuard, TaskPaths};
 use super::worker_group::WorkerGroup;
@@ -62,6 +62,9 @@ pub(super) struct PoolMember {
     known_members: Vec<String>,
     /// The candidates of this member, by the name of their task.
     candidates: BTreeMap<String, CandidateHandle>,
+    /// The backoff of each active task that this member has had. A task has no worker during its
+    /// backoff, so a division can move it away and back. That must not end the backoff.
+    restarts: BTreeMap<String, Arc<Mutex<Option<LastRestart>>>>,
 }
 
 /// Controls a [`TaskCandidate`]. Dropping this value leaves the election, or recalls the guard.
@@ -113,6 +116,7 @@ impl PoolMember {
             active_tasks: BTreeMap::new(),
             known_members: Vec::new(),
             candidates: BTreeMap::new(),
+            restarts: BTreeMap::new(),
         })
     }
 
@@ -166,6 +170,7 @@ impl PoolMember {
         while let Some(change) = changes.next().await {
             if let Change::Deleted(node) | Change::Changed { old: node, .. } = &change {
                 self.active_tasks.remove(node.name());
+                self.restarts.remove(node.name());
             }
             if let Change::Created(node) | Change::Changed { new: node, .. } = change
                 && let Some(task) = Task::from_json(node.path(), node.data())
@@ -261,7 +266,7 @@ impl PoolMember {
     }
 
     fn spawn_candidate(
-        &self,
+        &mut self,
         name: &str,
         stored: StoredTask,
         declines: &Declines,
@@ -278,10 +283,15 @@ impl PoolMember {
         };
 
         let counter = self.group.failure_counter(name, declines);
+        let restart = Arc::clone(self.restarts.entry(name.to_owned()).or_default());
         let sender = Arc::clone(sender);
         let background_task = tokio::spawn(async move {
             let attempt = || candidate.clone().offer_task(&sender);
-            sender.repeat(&candidate.paths.task, counter, attempt).await;
+            let mut restart = restart.lock().await;
+            let path = &candidate.paths.task;
+            sender
+                .repeat_after(&mut restart, path, counter, attempt)
+                .await;
         });
         CandidateHandle {
             versions,
