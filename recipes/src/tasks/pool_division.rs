@@ -23,10 +23,19 @@ impl<'a> PoolDivision<'a> {
     pub(super) async fn assign(&self, members: &[&'a str]) -> BTreeMap<&'a str, &'a str> {
         let mut owners = assign_evenly(&self.tasks, members, &self.workers).await;
         // Declines apply after the even division, so that failing tasks displace no healthy ones.
+        let workers = BTreeMap::from_iter(self.workers.iter().copied());
         for (task, owner) in &mut owners {
-            let chosen = self
-                .declines
-                .choose_member(task, owner, members.iter().copied());
+            let choose = |preferred| {
+                self.declines
+                    .choose_member(task, preferred, members.iter().copied())
+            };
+            let mut chosen = choose(owner);
+            // A move to a third member would change the even division, and so move other tasks.
+            if chosen != Some(owner)
+                && let Some(worker) = workers.get(task)
+            {
+                chosen = choose(worker);
+            }
             *owner = chosen.expect("the owner is a member");
             consume_budget().await;
         }
@@ -54,5 +63,31 @@ impl<'a> PoolDivision<'a> {
             );
         }
         successors
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_task_stays_with_its_worker_if_its_owner_has_declined_it() {
+        let members = ["host-1", "host-2", "host-3", "host-4"];
+        for worker in members {
+            let mut division = PoolDivision {
+                tasks: vec!["a", "b"],
+                workers: vec![("a", worker), ("b", worker)],
+                declines: &Declines::default(),
+            };
+            let owner = division.assign(&members).await["b"];
+            assert_ne!(owner, worker);
+
+            let mut declines = Declines::default();
+            declines
+                .add_member(owner, br#"{"declined": {"b": 1}}"#)
+                .await;
+            division.declines = &declines;
+            assert_eq!(division.assign(&members).await["b"], worker);
+        }
     }
 }
