@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use zk_client::Stat;
 use zk_model::parent_of;
@@ -56,6 +57,8 @@ pub(crate) enum AppReport {
     /// An event of the proposal of this change.
     Proposal(String, ProposalReport),
     Run(RunReport),
+    /// The scheduled job skips a time that is older than this.
+    StartingDeadline(Duration),
     /// An event of this job of the job queue.
     Job(String, JobReport),
     /// A recipe failed with an error that must not occur.
@@ -76,7 +79,7 @@ impl AppReport {
             Self::IdAllocated { .. } => IDS_PATH,
             Self::Value(path, _) | Self::Work(path, _) => path,
             Self::Member(kind, _) => kind.path(),
-            Self::Run(_) => CRON_PATH,
+            Self::Run(_) | Self::StartingDeadline(_) => CRON_PATH,
             Self::Failed(_) => "/",
         }
     }

@@ -168,6 +168,16 @@ impl AppTask {
         self.random.chance(per_mille) && !self.journal.is_finish_requested()
     }
 
+    /// Waits until the application misbehaves. It draws a mishap after each think time.
+    pub(super) async fn wait_for_mishap(mut self, per_mille: u32) {
+        while self.wait_think_time().await {
+            if self.draw_mishap(per_mille) {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
     pub(super) fn report(&self, report: AppReport) {
         self.journal.report(report);
     }

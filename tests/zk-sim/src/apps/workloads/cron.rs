@@ -9,6 +9,7 @@ use zk_client::CancellationToken;
 use zk_recipes::cron::{CronOptions, CronRun};
 use zk_recipes::{CronJob, JobError, Schedule};
 
+use super::handlers::HandlerPlan;
 use crate::apps::journal::{AppReport, HeldResource};
 use crate::apps::task::AppTask;
 
@@ -24,10 +25,44 @@ pub(crate) struct RunReport {
     pub(crate) token: i64,
 }
 
-pub(super) async fn use_cron_job(mut task: AppTask) {
-    let common_period = Duration::from_millis(task.common_random.log_uniform(500, 10_000));
-    let has_two_versions = task.common_random.chance(300);
-    while task.wait_think_time().await {
+/// The options and the behaviour on which all instances agree.
+#[derive(Debug, Clone)]
+struct CronPlan {
+    period: Duration,
+    has_two_versions: bool,
+    max_attempts: u32,
+    starting_deadline: Option<Duration>,
+    handlers: HandlerPlan,
+}
+
+impl CronPlan {
+    fn draw(task: &mut AppTask) -> Self {
+        let random = &mut task.common_random;
+        let period = Duration::from_millis(random.log_uniform(500, 10_000));
+        Self {
+            period,
+            has_two_versions: random.chance(300),
+            max_attempts: random.pick(&[1, 2, 3, 3, 5]),
+            starting_deadline: random.chance(250).then_some(period / 2),
+            handlers: HandlerPlan::draw(task),
+        }
+    }
+}
+
+/// The first application keeps its last instance until the end of the simulation.
+pub(super) fn start(task: &mut AppTask) {
+    let plan = CronPlan::draw(task);
+    if let Some(deadline) = plan.starting_deadline {
+        task.report(AppReport::StartingDeadline(deadline));
+    }
+    match task.app {
+        0 => task.spawn_background(|task| restart_instances(task, plan, true)),
+        _ => task.spawn(|task| restart_instances(task, plan, false)),
+    }
+}
+
+async fn restart_instances(mut task: AppTask, plan: CronPlan, stays: bool) {
+    while task.wait_think_time().await || stays {
         let ensured = task.zk.ensure(COMPLETED_PATH).await;
         if task
             .allow_loss("cron", ensured.map_err(Into::into))
@@ -35,35 +70,43 @@ pub(super) async fn use_cron_job(mut task: AppTask) {
         {
             continue;
         }
-        let is_new_version = has_two_versions && task.random.chance(500);
-        let period = common_period * (1 + u32::from(is_new_version));
-        let result = run_instance(&mut task, period).await;
+        let result = run_instance(&mut task, &plan, stays).await;
         task.allow_transient("cron", result);
     }
 }
 
 /// Runs the job from the start of an instance to its shutdown.
-async fn run_instance(task: &mut AppTask, period: Duration) -> zk_recipes::Result<()> {
-    let options = CronOptions::default()
-        .backoff(period / 8)
-        .timeout(task.think_time * 4)
+async fn run_instance(task: &mut AppTask, plan: &CronPlan, stays: bool) -> zk_recipes::Result<()> {
+    let is_new_version = plan.has_two_versions && task.random.chance(500);
+    let period = plan.period * (1 + u32::from(is_new_version));
+    let mut options = CronOptions::default()
+        .max_attempts(plan.max_attempts)
+        .backoff(period / task.random.pick(&[2, 8, 8, 32]))
         .shutdown_grace(task.random.exponential_delay(task.think_time / 2));
+    if task.random.chance(700) {
+        options = options.timeout(task.think_time * task.random.pick(&[1, 4]));
+    }
+    if let Some(deadline) = plan.starting_deadline {
+        options = options.starting_deadline(deadline);
+    }
     let (host, schedule) = (task.app.to_string(), Schedule::every(period)?);
     let job = CronJob::with_options(&task.zk, CRON_PATH, host, schedule, options);
 
     let shutdown = CancellationToken::new();
     let mut instance = task.fork();
     let running = job.run(shutdown.cancelled(), move |run| {
-        handle_run(instance.fork(), run)
+        handle_run(instance.fork(), plan.clone(), run)
     });
     let stop = async {
         while task.wait_think_time().await && task.random.chance(900) {}
-        shutdown.cancel();
+        if !(stays && task.journal.is_finish_requested()) {
+            shutdown.cancel();
+        }
     };
     futures::future::join(running, stop).await.0
 }
 
-async fn handle_run(mut task: AppTask, run: CronRun) -> Result<(), JobError> {
+async fn handle_run(mut task: AppTask, plan: CronPlan, run: CronRun) -> Result<(), JobError> {
     let scheduled_at = run.scheduled_at();
     task.report(AppReport::Run(RunReport {
         scheduled_at,
@@ -71,9 +114,14 @@ async fn handle_run(mut task: AppTask, run: CronRun) -> Result<(), JobError> {
         token: run.token().get(),
     }));
     let resource = HeldResource::exclusive(CRON_PATH, run.token());
-    task.hold(&[resource], &run).await;
-    if task.draw_mishap(300) {
-        return Err("a mishap".into());
+    let handlers = &plan.handlers;
+    if !handlers.returns_at_once {
+        let resources = [resource];
+        let holding = task.hold(&resources, &run);
+        handlers.stop.run_until_stop(&run, holding).await;
+    }
+    if let Some(result) = handlers.draw_result(&mut task) {
+        result.into_result()?;
     }
 
     let time_ms = scheduled_at

@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use zk_client::{CancellationToken, Outcome};
 use zk_recipes::job_queue::{JobQueueOptions, JobState};
 use zk_recipes::{Error, Job, JobError, JobQueue, Result};
 
+use super::handlers::{HandlerResult, StopBehaviour};
 use crate::apps::task::AppTask;
 use crate::apps::{AppReport, HeldResource};
 
@@ -54,45 +55,45 @@ pub(crate) enum JobReport {
     ReturnedInShutdown,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum HandlerResult {
-    Done,
-    Error,
-    RetryAfter(Duration),
-    Snooze(Duration),
-    Permanent,
-}
-
-impl HandlerResult {
-    /// The text of the error that the handler returns.
-    pub(crate) fn message(self) -> String {
-        format!("the result is {self:?}")
-    }
-}
-
 pub(super) fn start(task: &mut AppTask) {
     let random = &mut task.common_random;
     let settings = RetrySettings {
         max_attempts: random.pick(&[1, 2, 3, 4]),
         backoff: Duration::from_millis(random.log_uniform(50, 1_000)),
-        max_backoff: DELAY_MAX,
+        max_backoff: DELAY_MAX / random.pick(&[1, 1, 4]),
     };
+    let max_jobs = random.chance(200).then(|| random.pick(&[8, 30]));
+    // Two workers that run one job each could not keep up with their producers.
+    let concurrency = task
+        .random
+        .pick(&[if task.app < 2 { 2 } else { 1 }, 2, 4, 8]);
     let mut options = JobQueueOptions::default()
         .max_attempts(settings.max_attempts)
         .backoff(settings.backoff)
         .max_backoff(settings.max_backoff)
-        .concurrency(task.random.pick(&[2, 4, 8]))
+        .concurrency(concurrency)
         .shutdown_grace(WORK_TIME * task.random.pick(&[0, 1, 10]));
     if task.random.chance(300) {
-        options = options.timeout(WORK_TIME * 4);
+        options = options.timeout(WORK_TIME * task.random.pick(&[2, 4, 20]));
+    }
+    let mut put_timeout = Duration::MAX;
+    if let Some(max_jobs) = max_jobs {
+        options = options.max_jobs(max_jobs);
+        // Throttled jobs can fill the queue for longer than the simulation lasts.
+        put_timeout = DELAY_MAX;
     }
     let jobs = JobQueue::with_options(&task.zk, JOBS_PATH, options);
-    task.spawn(|task| produce_jobs(task, jobs.clone(), settings));
+    task.spawn(|task| produce_jobs(task, jobs.clone(), settings, put_timeout));
     task.spawn(|task| retry_dead_letters(task, jobs.clone()));
     task.spawn_background(|task| restart_workers(task, jobs));
 }
 
-async fn produce_jobs(mut task: AppTask, jobs: JobQueue<String>, settings: RetrySettings) {
+async fn produce_jobs(
+    mut task: AppTask,
+    jobs: JobQueue<String>,
+    settings: RetrySettings,
+    put_timeout: Duration,
+) {
     while task.wait_think_time().await {
         let (names, delay) = if task.random.chance(250) {
             let kind = task.random.pick(&[GOOD_JOB, FLAKY_JOB]);
@@ -110,9 +111,14 @@ async fn produce_jobs(mut task: AppTask, jobs: JobQueue<String>, settings: Retry
         };
         report(JobReport::Offered(settings, delay));
         let session = task.zk.session();
-        let added = match (delay, names.as_slice()) {
-            (Some(delay), [name]) => jobs.put_after(delay, name).await,
-            _ => jobs.put_all(&names).await,
+        let put = async {
+            match (delay, names.as_slice()) {
+                (Some(delay), [name]) => jobs.put_after(delay, name).await,
+                _ => jobs.put_all(&names).await,
+            }
+        };
+        let Ok(added) = timeout(put_timeout, put).await else {
+            continue;
         };
         match &added {
             Ok(()) => report(JobReport::Added),
@@ -161,11 +167,17 @@ async fn retry_oldest_dead_letter(jobs: &JobQueue<String>) -> Result<()> {
 async fn restart_workers(mut task: AppTask, jobs: JobQueue<String>) {
     // A new worker reads everything again, so restarts hide a worker that waits forever.
     let per_mille = task.common_random.pick(&[0, 120, 120]);
+    let stop = StopBehaviour::draw(&mut task.common_random);
     loop {
         let shutdown = CancellationToken::new();
-        let signal = wait_for_mishap(task.fork(), per_mille).map(|()| shutdown.cancel());
-        let crash = wait_for_mishap(task.fork(), per_mille);
-        let running = jobs.run(signal, |job| handle_job(task.fork(), job, shutdown.clone()));
+        let signal = task
+            .fork()
+            .wait_for_mishap(per_mille)
+            .map(|()| shutdown.cancel());
+        let crash = task.fork().wait_for_mishap(per_mille);
+        let running = jobs.run(signal, |job| {
+            handle_job(task.fork(), job, stop, shutdown.clone())
+        });
         let result = tokio::select! {
             biased;
             result = running => result,
@@ -178,18 +190,10 @@ async fn restart_workers(mut task: AppTask, jobs: JobQueue<String>) {
     }
 }
 
-async fn wait_for_mishap(mut task: AppTask, per_mille: u32) {
-    while task.wait_think_time().await {
-        if task.draw_mishap(per_mille) {
-            return;
-        }
-    }
-    std::future::pending().await
-}
-
 async fn handle_job(
     mut task: AppTask,
     job: Job<String>,
+    stop: StopBehaviour,
     shutdown: CancellationToken,
 ) -> Result<(), JobError> {
     let name = job.args();
@@ -201,7 +205,7 @@ async fn handle_job(
     task.report(AppReport::Holding(claim.clone()));
     if task.random.chance(500) {
         task.think_time = WORK_TIME;
-        task.hold(&[claim], &job).await;
+        stop.run_until_stop(&job, task.hold(&[claim], &job)).await;
     }
 
     let result = draw_result(&mut task, name);
@@ -209,13 +213,7 @@ async fn handle_job(
     if shutdown.is_cancelled() {
         task.report(AppReport::Job(name.clone(), JobReport::ReturnedInShutdown));
     }
-    match result {
-        HandlerResult::Done => Ok(()),
-        HandlerResult::Error => Err(result.message().into()),
-        HandlerResult::RetryAfter(delay) => Err(JobError::retry_after(delay, result.message())),
-        HandlerResult::Snooze(delay) => Err(JobError::snooze(delay)),
-        HandlerResult::Permanent => Err(JobError::permanent(result.message())),
-    }
+    result.into_result()
 }
 
 fn draw_result(task: &mut AppTask, name: &str) -> HandlerResult {

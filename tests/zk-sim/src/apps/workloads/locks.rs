@@ -99,7 +99,10 @@ pub(super) async fn use_multi_lock(mut task: AppTask) {
 pub(super) async fn use_leader_selector(mut task: AppTask) {
     while task.wait_think_time().await {
         let grace = task.random.exponential_delay(task.think_time / 2);
-        let options = ElectionOptions::default().shutdown_grace(grace);
+        let cooldown = task.think_time / 4 * task.random.pick(&[0, 0, 1]);
+        let options = ElectionOptions::default()
+            .shutdown_grace(grace)
+            .cooldown(cooldown);
         let selector =
             LeaderSelector::with_options(&task.zk, SELECTOR_PATH, task.app.to_string(), options);
         let (mut candidate, mut operator) = (task.fork(), task.fork());

@@ -6,6 +6,7 @@ pub(crate) mod barriers;
 pub(crate) mod basic;
 pub(crate) mod commit;
 pub(crate) mod cron;
+pub(crate) mod handlers;
 pub(crate) mod jobs;
 pub(crate) mod locks;
 pub(crate) mod members;
@@ -59,6 +60,8 @@ pub enum RecipeWorkload {
     TwoPhaseCommit,
     CronJob,
     JobQueue,
+    /// `LeaderLatch::run` and `LeaderSelector::run`, with candidates that stay until the end.
+    Elections,
 }
 
 impl RecipeWorkload {
@@ -99,8 +102,9 @@ impl RecipeWorkload {
             Self::Partitioner => task.spawn_background(shared_work::use_partitioner),
             Self::TaskPool => shared_work::start_task_pool(task),
             Self::TwoPhaseCommit => commit::start(task),
-            Self::CronJob => task.spawn(cron::use_cron_job),
+            Self::CronJob => cron::start(task),
             Self::JobQueue => jobs::start(task),
+            Self::Elections => shared_work::start_elections(task),
         }
     }
 }

@@ -14,6 +14,8 @@ pub(crate) const QUEUES_ROOT: &str = "/queues";
 /// The number of priorities and of delays.
 const RANKS: u8 = 4;
 const DELAY_PER_RANK: Duration = Duration::from_millis(500);
+/// In some simulations, each delivery of such an item fails until the applications finish.
+const POISON_SUFFIX: char = '0';
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum QueueKind {
@@ -48,11 +50,15 @@ pub(super) fn start(task: &mut AppTask, kind: QueueKind, consumer: ConsumerKind)
     let random = &mut task.common_random;
     let mut options = QueueOptions::default();
     if random.chance(300) {
-        options = options.max_items(3);
+        options = options.max_items(random.pick(&[1, 3, 3, 10]));
     }
     if random.chance(300) {
-        options = options.timeout(Duration::from_secs(1));
+        options = options.timeout(Duration::from_millis(random.pick(&[500, 1_000, 3_000])));
     }
+    let backoff = Duration::from_millis(random.pick(&[0, 20, 100, 100, 1_000]));
+    options = options.backoff(backoff);
+    // Without a backoff, a poison message blocks its consumer.
+    let has_poison = random.chance(250) && !backoff.is_zero();
     if kind != QueueKind::Delay && random.chance(250) {
         options = options.format(match consumer {
             ConsumerKind::Items => QueueFormat::Kazoo,
@@ -64,7 +70,9 @@ pub(super) fn start(task: &mut AppTask, kind: QueueKind, consumer: ConsumerKind)
     task.spawn(|task| produce_items(task, queue.clone(), consumer));
     match consumer {
         ConsumerKind::Items => task.spawn_background(|task| take_items(task, queue)),
-        ConsumerKind::Deliveries => task.spawn_background(|task| claim_items(task, queue)),
+        ConsumerKind::Deliveries => {
+            task.spawn_background(|task| claim_items(task, queue, has_poison))
+        }
     }
 }
 
@@ -99,7 +107,7 @@ async fn take_items(mut task: AppTask, queue: AnyQueue) {
     task.report_failure("items", &Error::Stopped);
 }
 
-async fn claim_items(mut task: AppTask, queue: AnyQueue) {
+async fn claim_items(mut task: AppTask, queue: AnyQueue, has_poison: bool) {
     let mut batches = queue.delivery_batches(task.random.pick(&[1, 1, 3]));
     while let Some(batch) = task.expect_item("deliveries", batches.next().await) {
         let items: Vec<_> = batch
@@ -117,7 +125,8 @@ async fn claim_items(mut task: AppTask, queue: AnyQueue) {
             sleep(task.random.exponential_delay(task.think_time / 2)).await;
             report_claims(&task, &batch);
         }
-        if task.draw_mishap(150) {
+        let is_poison = has_poison && items.iter().any(|item| item.ends_with(POISON_SUFFIX));
+        if task.draw_mishap(if is_poison { 1_000 } else { 150 }) {
             for delivery in batch {
                 task.release_or_drop(delivery).await;
             }

@@ -1,6 +1,6 @@
 //! R15: a scheduled time is completed at most once and not early, and its attempts are recorded.
-//! A time is left out only if a later one is due, or if the schedule changes. The number of an
-//! attempt grows after each failure, and only then.
+//! A time is left out only if a later one is due, if it is older than the starting deadline, or if
+//! the schedule changes. The number of an attempt grows after each failure, and only then.
 
 use std::time::{Duration, SystemTime};
 
@@ -33,9 +33,12 @@ pub(super) fn check_report(model: &TreeModel, report: RunReport) -> Verdict {
     }))
 }
 
-pub(super) fn check_final_state(model: &TreeModel) -> Result<(), String> {
+pub(super) fn check_final_state(
+    model: &TreeModel,
+    deadline: Option<Duration>,
+) -> Result<(), String> {
     check_completions(model)?;
-    check_status_history(model)
+    check_status_history(model, deadline)
 }
 
 /// The completed times must grow.
@@ -56,7 +59,7 @@ fn check_completions(model: &TreeModel) -> Result<(), String> {
 }
 
 /// Compares each recorded run with the one before it, and with the servers' clocks.
-fn check_status_history(model: &TreeModel) -> Result<(), String> {
+fn check_status_history(model: &TreeModel, deadline: Option<Duration>) -> Result<(), String> {
     let mut previous = CronStatus::default();
     let mut latest_clock = SystemTime::UNIX_EPOCH;
     for (zxid, state) in model.node_history(CRON_PATH) {
@@ -71,7 +74,7 @@ fn check_status_history(model: &TreeModel) -> Result<(), String> {
         if !may_follow(previous_run, run) {
             return Err(format!("at {zxid}, {run:?} follows {previous_run:?}"));
         }
-        if leaves_out_time(&previous, &status, latest_clock) {
+        if leaves_out_time(&previous, &status, latest_clock, deadline) {
             return Err(format!(
                 "at {zxid}, a time is left out: {status:?} follows {previous:?}"
             ));
@@ -108,8 +111,13 @@ fn is_postponed(run: &LastRun) -> bool {
 }
 
 /// Whether a write moves the next time beyond a time that should run. The caller has checked that a
-/// run is not early, so a run may replace the times before it. The workload sets no deadline.
-fn leaves_out_time(previous: &CronStatus, next: &CronStatus, latest_clock: SystemTime) -> bool {
+/// run is not early, so a run may replace the times before it.
+fn leaves_out_time(
+    previous: &CronStatus,
+    next: &CronStatus,
+    latest_clock: SystemTime,
+    deadline: Option<Duration>,
+) -> bool {
     let Some(schedule) = parse_schedule(&next.schedule) else {
         return previous.next_time.is_some();
     };
@@ -119,7 +127,11 @@ fn leaves_out_time(previous: &CronStatus, next: &CronStatus, latest_clock: Syste
     let begun_time = next.last_run.as_ref().map(|run| run.scheduled_at);
     match begun_time.filter(|time| Some(*time) >= previous.next_time) {
         Some(time) => next.next_time != schedule.next_after(time),
-        None => next.next_time != previous.next_time,
+        None if next.next_time == previous.next_time => false,
+        None => deadline.is_none_or(|deadline| {
+            let first_kept_time = schedule.next_after(latest_clock - deadline);
+            !(previous.next_time..=first_kept_time).contains(&next.next_time)
+        }),
     }
 }
 

@@ -13,7 +13,8 @@ use zk_model::{NodeChange, NodeChangeKind, TreeModel};
 use zk_proto::TxnHeader;
 
 use super::FailedCheck;
-use crate::apps::workloads::jobs::{GOOD_JOB, HandlerResult, JOBS_PATH, JobReport, RetrySettings};
+use crate::apps::workloads::handlers::HandlerResult;
+use crate::apps::workloads::jobs::{GOOD_JOB, JOBS_PATH, JobReport, RetrySettings};
 use crate::check::CoveragePoint;
 use crate::schedule::SimTime;
 use crate::server::clock::true_wall_clock_ms;

@@ -34,6 +34,7 @@ mod shared_work;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use zk_client::{Decoder as _, Json};
 use zk_model::{NodeState, TreeModel, parent_of};
@@ -70,6 +71,7 @@ pub(crate) struct RecipeChecker {
     members: MemberChecker,
     work: BTreeMap<&'static str, WorkChecker>,
     commits: CommitChecker,
+    starting_deadline: Option<Duration>,
     /// The last reports about each path, as text.
     recent_reports: BTreeMap<String, VecDeque<String>>,
     wanted_nodes: BTreeMap<String, (ClientIndex, String)>,
@@ -141,7 +143,10 @@ impl InvariantChecker {
                 .map_err(|what| ("R13", format!("{path}: {what}")))?;
         }
         named("R14", recipes.commits.check_final_state())?;
-        named("R15", cron::check_final_state(model))?;
+        named(
+            "R15",
+            cron::check_final_state(model, recipes.starting_deadline),
+        )?;
         let jobs = recipes.jobs.check_final_state();
         jobs.map_err(|(job, what)| ("R16", what + &recipes.recent_reports(job)))
     }
@@ -234,6 +239,10 @@ impl RecipeChecker {
                 named("R14", self.commits.on_report(&change, report))
             }
             AppReport::Run(report) => named("R15", cron::check_report(model, report)),
+            AppReport::StartingDeadline(deadline) => {
+                self.starting_deadline = Some(deadline);
+                Ok(None)
+            }
             AppReport::Job(name, report) => self.jobs.on_report(&name, report),
             AppReport::Failed(what) => Err(("R6", format!("app {app}: {what}"))),
         }

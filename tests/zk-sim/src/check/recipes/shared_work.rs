@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Verdict;
-use crate::apps::workloads::shared_work::{WORK_NAMES, WorkReport};
+use crate::apps::workloads::shared_work::WorkReport;
 use crate::check::CoveragePoint;
 use crate::schedule::ClientIndex;
 
-/// Checks one partitioner or one pool.
+/// Checks one election, one partitioner or one pool.
 #[derive(Debug, Clone, Default)]
 pub(super) struct WorkChecker {
+    names: &'static [&'static str],
     /// The names and the tokens of the work of each member.
     members: BTreeMap<ClientIndex, BTreeSet<(String, i64)>>,
     /// The first and the last position of each worker of each task, by its token.
@@ -20,7 +21,10 @@ impl WorkChecker {
     pub(super) fn on_report(&mut self, app: ClientIndex, report: WorkReport) -> Verdict {
         let work = self.members.entry(app).or_default();
         match report {
-            WorkReport::Joined => Ok(None),
+            WorkReport::Joined(names) => {
+                self.names = names;
+                Ok(None)
+            }
             WorkReport::Began(name, token) => {
                 work.insert((name, token));
                 Ok(Some(CoveragePoint::RecipeWorkAssigned))
@@ -68,12 +72,12 @@ impl WorkChecker {
         names.sort_unstable();
         let counts = self.members.values().map(BTreeSet::len);
         let is_even = counts.clone().max() <= counts.min().map(|least| least + 1);
-        if names == WORK_NAMES && is_even {
+        if names == self.names && is_even {
             return Ok(());
         }
         Err(format!(
-            "the apps have not divided {WORK_NAMES:?} evenly: {:x?}",
-            self.members
+            "the apps have not divided {:?} evenly: {:x?}",
+            self.names, self.members
         ))
     }
 }
