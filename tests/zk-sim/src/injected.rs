@@ -180,6 +180,12 @@ pub enum InjectedBug {
     WorkerClockAhead,
     /// An idle worker does not notice a job that becomes ready.
     WorkerIgnoresReadyJobs,
+    /// The znode of a failed candidate stays, so no other candidate leads.
+    CandidateOutlivesSession,
+    /// The members apply a decline to another item, which moves when the decline expires.
+    DeclineMisread,
+    /// An instance of a scheduled job always wakes just before the next time, and reads the clock.
+    NextTimeNeverReached,
 }
 
 impl InjectedBug {
@@ -249,6 +255,9 @@ impl InjectedBug {
             }
             Self::BackoffIgnored | Self::WorkerClockAhead => (RecipeWorkload::JobQueue, "R18"),
             Self::WorkerIgnoresReadyJobs => (RecipeWorkload::JobQueue, "R19"),
+            Self::CandidateOutlivesSession => (RecipeWorkload::Elections, "R20"),
+            Self::DeclineMisread => (RecipeWorkload::Partitioner, "R20"),
+            Self::NextTimeNeverReached => (RecipeWorkload::CronJob, "R21"),
             _ => return None,
         })
     }

@@ -10,6 +10,8 @@
 //! client connected and answered, all trees equal, and no abandoned session left. In some
 //! simulations a quorum must first work without the other servers.
 //!
+//! Applications must also [come to rest](crate::check::recipes::rest), instead of the power cut.
+//!
 //! Some simulations end with one of the [incidents](crate::incidents).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +28,7 @@ use zk_server_core::{ConnId, Input};
 
 use crate::RecipeWorkload;
 use crate::apps::SimApp;
+use crate::check::recipes::rest::{QUIET_TIME, REST_TIMEOUT};
 use crate::check::{Coverage, CoveragePoint, InvariantChecker, Violation};
 use crate::client::SimClient;
 use crate::context::SimContext;
@@ -79,6 +82,8 @@ pub(crate) enum SimulationPhase {
     RecoveringAll(SimTime),
     FaultFree,
     Draining(SimTime),
+    /// The applications have finished their work, and their recipes must stop writing.
+    Resting(SimTime),
     PowerCut(SimTime),
     /// The stages of an incident control the simulation, or it has ended.
     Scripted,
@@ -602,6 +607,19 @@ impl Simulation {
             .schedule_after(HEALTH_CHECK_INTERVAL, SimEvent::HealthCheck);
         self.ctx.checker.check_job_waits(now);
         let problem = self.first_health_problem();
+        let recipes = &mut self.ctx.checker.recipes;
+        let is_finishing = matches!(
+            self.phase,
+            SimulationPhase::Draining(_) | SimulationPhase::Resting(_)
+        );
+        if is_finishing && problem.is_some() && !self.apps.is_empty() {
+            // The end of an epoch causes an election without a fault. That can cost a holder its
+            // term, so the times of the liveness mode begin again.
+            recipes.begin_rest(now);
+        }
+        let has_declines = recipes.has_declines();
+        self.ctx.checker.check_holders_at_rest(now);
+        let resting = SimulationPhase::Resting(now + REST_TIMEOUT + QUIET_TIME);
         match self.phase {
             SimulationPhase::RecoveringQuorum(_) if problem.is_none() => {
                 self.ctx
@@ -631,17 +649,25 @@ impl Simulation {
                 let pause = if self.apps.is_empty() {
                     Duration::ZERO
                 } else {
+                    self.ctx.checker.recipes.begin_rest(now);
                     RECIPE_PAUSE_MAX
                 };
                 self.phase = SimulationPhase::Draining(now + self.recovery_timeout() + pause);
             }
             SimulationPhase::Draining(_) if problem.is_none() && self.is_drained() => {
                 self.check_final_state();
-                if self.has_final_power_cut && self.apps.is_empty() {
+                if !self.apps.is_empty() {
+                    self.phase = resting;
+                } else if self.has_final_power_cut {
                     self.cut_power();
                 } else {
                     self.phase = SimulationPhase::Scripted;
                 }
+            }
+            SimulationPhase::Resting(_) if has_declines => self.phase = resting,
+            SimulationPhase::Resting(_) if problem.is_none() && self.is_at_rest() => {
+                self.check_final_state();
+                self.phase = SimulationPhase::Scripted;
             }
             SimulationPhase::PowerCut(_) if problem.is_none() && self.is_drained() => {
                 self.check_final_state();
@@ -650,15 +676,12 @@ impl Simulation {
             SimulationPhase::RecoveringQuorum(until)
             | SimulationPhase::RecoveringAll(until)
             | SimulationPhase::Draining(until)
+            | SimulationPhase::Resting(until)
             | SimulationPhase::PowerCut(until)
                 if now >= until =>
             {
                 let (check, problem) = self.timeout_violation(problem);
-                let what = format!(
-                    "{:?} after {:?}: {problem}",
-                    self.phase,
-                    self.recovery_timeout()
-                );
+                let what = format!("{:?} has timed out: {problem}", self.phase);
                 self.ctx.checker.fail_check(now, check, what);
             }
             _ => {}
@@ -707,13 +730,23 @@ impl Simulation {
         if let Some(app) = self.apps.iter().find(|app| !app.is_finished()) {
             return ("R7", format!("app {} has not finished its work", app.index));
         }
-        match self.ctx.checker.check_final_recipe_state() {
+        let checker = &self.ctx.checker;
+        let writes = match self.phase {
+            SimulationPhase::Resting(_) => checker.recipes.check_writes_at_rest(self.ctx.now),
+            _ => Ok(()),
+        };
+        match checker.check_final_recipe_state().and(writes) {
             Err(wrong) => wrong,
             Ok(()) => (
                 "C9",
                 "servers differ, or a request or an abandoned session is left".into(),
             ),
         }
+    }
+
+    fn is_at_rest(&self) -> bool {
+        let writes = self.ctx.checker.recipes.check_writes_at_rest(self.ctx.now);
+        writes.is_ok() && self.is_drained()
     }
 
     /// Whether all requests are answered, and all abandoned sessions have ended.

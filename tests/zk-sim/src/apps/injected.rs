@@ -4,7 +4,7 @@
 //! way, so that the recipes behave as if they had the bug. A simulation with such a bug runs only
 //! the workload of the bug.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use zk_client::{Codec as _, Decoder as _, Json};
@@ -22,6 +22,7 @@ use crate::injected::InjectedBug as Bug;
 use crate::schedule::ClientIndex;
 
 const DAY_MS: i64 = 86_400_000;
+const EARLY_WAKE_MS: i64 = 100;
 
 /// Changes a request as a recipe with the bug would send it.
 pub(super) fn distort_request(bug: Bug, request: &mut Request) {
@@ -95,6 +96,9 @@ fn distort_create(bug: Bug, create: &mut Create) {
             *flags = CreateMode::Persistent as i32;
         }
         Bug::InstanceOutlivesSession if is_ephemeral => *flags = CreateMode::Persistent as i32,
+        Bug::CandidateOutlivesSession if *flags == CreateMode::EphemeralSequential as i32 => {
+            *flags = CreateMode::PersistentSequential as i32;
+        }
         Bug::DelayIgnored if let Some((start, _)) = path.split_once('|') => {
             *path = format!("{start}|00000000|");
         }
@@ -159,6 +163,7 @@ pub(super) fn distort_reply(
                 replace_text(data, "\"2030-", "\"2020-")
             }
             Bug::StagedShareIgnored => replace_text(data, "\"share\":0", "\"share\":1"),
+            Bug::DeclineMisread => replace_text(data, "\"a\":", "\"b\":"),
             Bug::PositionForgotten if path.contains("/progress/") => data.clear(),
             _ => {}
         },
@@ -169,12 +174,29 @@ pub(super) fn distort_reply(
                     (_, MultiResult::SetData(stat)) if bug == Bug::WorkerClockAhead && app == 0 => {
                         stat.mtime += DAY_MS;
                     }
+                    (
+                        MultiOp::SetData {
+                            data: Some(data), ..
+                        },
+                        MultiResult::SetData(stat),
+                    ) if bug == Bug::NextTimeNeverReached
+                        && let Some(time_ms) = next_time_ms(data) =>
+                    {
+                        stat.mtime = time_ms - EARLY_WAKE_MS;
+                    }
                     _ => {}
                 }
             }
         }
         _ => {}
     }
+}
+
+/// The next time in the status of a scheduled job.
+fn next_time_ms(data: &[u8]) -> Option<i64> {
+    let status: CronStatus = Json.decode(data).ok()?;
+    let time = status.next_time?.duration_since(UNIX_EPOCH).ok()?;
+    time.as_millis().try_into().ok()
 }
 
 /// Removes the first contender from the children of a directory if the bug overlooks it.

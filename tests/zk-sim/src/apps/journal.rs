@@ -61,6 +61,12 @@ pub(crate) enum AppReport {
     StartingDeadline(Duration),
     /// An event of this job of the job queue.
     Job(String, JobReport),
+    /// Without any work, the workload at this path sends at most `count` writes in each period.
+    PeriodicWrites {
+        path: &'static str,
+        count: usize,
+        period: Duration,
+    },
     /// A recipe failed with an error that must not occur.
     Failed(String),
 }
@@ -77,7 +83,7 @@ impl AppReport {
             Self::Item(name, _) | Self::Job(name, _) | Self::Proposal(name, _) => name,
             Self::NextItem { .. } => QUEUES_ROOT,
             Self::IdAllocated { .. } => IDS_PATH,
-            Self::Value(path, _) | Self::Work(path, _) => path,
+            Self::Value(path, _) | Self::Work(path, _) | Self::PeriodicWrites { path, .. } => path,
             Self::Member(kind, _) => kind.path(),
             Self::Run(_) | Self::StartingDeadline(_) => CRON_PATH,
             Self::Failed(_) => "/",

@@ -76,7 +76,7 @@ impl InvariantChecker {
         if let Some(what) = self.check_write_order(&header, &txn) {
             self.fail_check(now, what.0, format!("transaction {zxid}: {}", what.1));
         }
-        self.check_job_moves(now, &header);
+        self.check_recipe_txn(now, &header);
     }
 
     fn apply_to_model(&mut self, header: &TxnHeader, txn: &Txn) -> Result<(), String> {

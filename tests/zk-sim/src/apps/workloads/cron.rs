@@ -16,6 +16,9 @@ use crate::apps::task::AppTask;
 pub(crate) const CRON_PATH: &str = "/cron/job";
 /// The transaction that completes a run writes its scheduled time here.
 pub(crate) const COMPLETED_PATH: &str = "/cron/completed";
+/// The instance reads the clock by a write, before and after it waits, and once more if it wakes
+/// early. It records the begin and the end of the run, and the handler completes the run.
+const WRITES_PER_RUN: usize = 6;
 
 /// A handler has been called.
 #[derive(Debug, Clone, Copy)]
@@ -55,6 +58,11 @@ pub(super) fn start(task: &mut AppTask) {
     if let Some(deadline) = plan.starting_deadline {
         task.report(AppReport::StartingDeadline(deadline));
     }
+    task.report(AppReport::PeriodicWrites {
+        path: CRON_PATH,
+        count: WRITES_PER_RUN,
+        period: plan.period,
+    });
     match task.app {
         0 => task.spawn_background(|task| restart_instances(task, plan, true)),
         _ => task.spawn(|task| restart_instances(task, plan, false)),

@@ -22,6 +22,8 @@
 //! | R17 | each failed attempt counts once and stores its error; only the last one kills a job |
 //! | R18 | a delayed job has the right time by the ensemble's clock, and is not ready before it |
 //! | R19 | after all faults have ended, a good job begins soon, although others fail ahead of it |
+//! | R20 | after all faults have ended, each item gets a holder and keeps it; declines expire |
+//! | R21 | when no work is left, the recipes send only their periodic writes |
 
 mod barriers;
 mod commit;
@@ -30,6 +32,7 @@ mod holders;
 mod jobs;
 mod members;
 mod queues;
+pub(crate) mod rest;
 mod shared_work;
 mod values;
 
@@ -43,6 +46,7 @@ use zk_recipes::cache::Snapshot;
 
 use super::{CoveragePoint, InvariantChecker};
 use crate::apps::workloads::basic::{FENCED_PATH, LOCKS_ROOT, PRESENCE_ROOT, SHARED_LIST_PATH};
+use crate::apps::workloads::shared_work::WorkReport;
 use crate::apps::{AppReport, MirrorId};
 use crate::schedule::{ClientIndex, SimTime};
 use barriers::BarrierChecker;
@@ -51,6 +55,7 @@ use holders::HolderChecker;
 use jobs::JobChecker;
 use members::MemberChecker;
 use queues::QueueChecker;
+use rest::RestChecker;
 use shared_work::WorkChecker;
 use values::ValueChecker;
 
@@ -71,6 +76,7 @@ pub(crate) struct RecipeChecker {
     members: MemberChecker,
     work: BTreeMap<&'static str, WorkChecker>,
     commits: CommitChecker,
+    rest: RestChecker,
     starting_deadline: Option<Duration>,
     /// The last reports about each path, as text.
     recent_reports: BTreeMap<String, VecDeque<String>>,
@@ -104,8 +110,9 @@ impl InvariantChecker {
         }
     }
 
-    /// Checks what the newest transaction of the model has done to the jobs.
-    pub(in crate::check) fn check_job_moves(&mut self, now: SimTime, header: &TxnHeader) {
+    /// Checks what the newest transaction of the model has done to the recipes.
+    pub(in crate::check) fn check_recipe_txn(&mut self, now: SimTime, header: &TxnHeader) {
+        self.recipes.rest.on_txn(now, &self.model, header);
         match self.recipes.jobs.on_txn(now, &self.model, header) {
             Ok(states) => states
                 .into_iter()
@@ -127,6 +134,13 @@ impl InvariantChecker {
         }
     }
 
+    /// Checks that each item has a holder and that the declines expire, if the time is over.
+    pub(crate) fn check_holders_at_rest(&mut self, now: SimTime) {
+        if let Err(what) = self.recipes.check_holders_at_rest(now) {
+            self.fail_check(now, "R20", what);
+        }
+    }
+
     /// Checks what must hold once all applications have finished.
     pub(crate) fn check_final_recipe_state(&self) -> Result<(), FailedCheck> {
         let (recipes, model) = (&self.recipes, &self.model);
@@ -139,7 +153,7 @@ impl InvariantChecker {
         named("R11", recipes.values.check_final_state(model))?;
         named("R12", recipes.members.check_final_state())?;
         for (path, work) in &recipes.work {
-            work.check_final_state()
+            work.check_final_state(recipes.rest.has_declines())
                 .map_err(|what| ("R13", format!("{path}: {what}")))?;
         }
         named("R14", recipes.commits.check_final_state())?;
@@ -160,6 +174,20 @@ impl InvariantChecker {
 }
 
 impl RecipeChecker {
+    /// Begins the liveness mode, or begins its times again.
+    pub(crate) const fn begin_rest(&mut self, now: SimTime) {
+        self.rest.begin(now);
+    }
+
+    pub(crate) fn has_declines(&self) -> bool {
+        self.rest.has_declines()
+    }
+
+    /// Checks that the recipes have sent only their periodic writes for some time.
+    pub(crate) fn check_writes_at_rest(&self, now: SimTime) -> Result<(), FailedCheck> {
+        named("R21", self.rest.check_writes(now))
+    }
+
     /// Forgets the wishes and the mirrors of an application that crashed.
     pub(crate) fn on_app_crashed(&mut self, app: ClientIndex) {
         self.wanted_nodes.retain(|_, (owner, _)| *owner != app);
@@ -231,10 +259,22 @@ impl RecipeChecker {
             AppReport::Member(kind, report) => {
                 named("R12", self.members.on_report(app, kind, report))
             }
-            AppReport::Work(path, report) => named(
-                "R13",
-                self.work.entry(path).or_default().on_report(app, report),
-            ),
+            AppReport::Work(path, report) => {
+                if let WorkReport::Ended(name, _) = &report {
+                    let item = format!("{path}/{name}");
+                    named("R20", self.rest.on_holder_ended(now, &item))?;
+                }
+                let work = self.work.entry(path).or_default();
+                named("R13", work.on_report(app, report))
+            }
+            AppReport::PeriodicWrites {
+                path,
+                count,
+                period,
+            } => {
+                self.rest.allow_writes(path, count, period);
+                Ok(None)
+            }
             AppReport::Proposal(change, report) => {
                 named("R14", self.commits.on_report(&change, report))
             }
@@ -246,6 +286,16 @@ impl RecipeChecker {
             AppReport::Job(name, report) => self.jobs.on_report(&name, report),
             AppReport::Failed(what) => Err(("R6", format!("app {app}: {what}"))),
         }
+    }
+
+    fn check_holders_at_rest(&self, now: SimTime) -> Result<(), String> {
+        for (path, work) in &self.work {
+            for name in work.unheld_names() {
+                let checked = self.rest.check_unheld_item(now, &format!("{path}/{name}"));
+                checked.map_err(|what| what + &self.recent_reports(path))?;
+            }
+        }
+        self.rest.check_declines(now)
     }
 
     /// Keeps a report about a path, to describe a violation.

@@ -62,7 +62,21 @@ impl WorkChecker {
         self.members.remove(&app);
     }
 
-    pub(super) fn check_final_state(&self) -> Result<(), String> {
+    pub(super) fn unheld_names(&self) -> impl Iterator<Item = &'static str> {
+        let is_held = |name| {
+            self.members
+                .values()
+                .flatten()
+                .any(|(held, _)| held == name)
+        };
+        self.names
+            .iter()
+            .copied()
+            .filter(move |name| !is_held(*name))
+    }
+
+    /// A decline can make the division uneven.
+    pub(super) fn check_final_state(&self, has_declines: bool) -> Result<(), String> {
         let mut names: Vec<_> = self
             .members
             .values()
@@ -72,7 +86,7 @@ impl WorkChecker {
         names.sort_unstable();
         let counts = self.members.values().map(BTreeSet::len);
         let is_even = counts.clone().max() <= counts.min().map(|least| least + 1);
-        if names == self.names && is_even {
+        if names == self.names && (is_even || has_declines) {
             return Ok(());
         }
         Err(format!(
