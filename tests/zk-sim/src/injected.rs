@@ -186,6 +186,8 @@ pub enum InjectedBug {
     DeclineMisread,
     /// An instance of a scheduled job always wakes just before the next time, and reads the clock.
     NextTimeNeverReached,
+    /// An instance of a scheduled job retries a run at once, also after a snooze.
+    RetryTimeIgnored,
 }
 
 impl InjectedBug {
@@ -258,6 +260,7 @@ impl InjectedBug {
             Self::CandidateOutlivesSession => (RecipeWorkload::Elections, "R20"),
             Self::DeclineMisread => (RecipeWorkload::Partitioner, "R20"),
             Self::NextTimeNeverReached => (RecipeWorkload::CronJob, "R21"),
+            Self::RetryTimeIgnored => (RecipeWorkload::CronJob, "R22"),
             _ => return None,
         })
     }

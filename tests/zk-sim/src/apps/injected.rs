@@ -164,6 +164,9 @@ pub(super) fn distort_reply(
             }
             Bug::StagedShareIgnored => replace_text(data, "\"share\":0", "\"share\":1"),
             Bug::DeclineMisread => replace_text(data, "\"a\":", "\"b\":"),
+            Bug::RetryTimeIgnored => {
+                replace_text(data, "\"retry_at\":\"202", "\"retry_at\":\"200");
+            }
             Bug::PositionForgotten if path.contains("/progress/") => data.clear(),
             _ => {}
         },

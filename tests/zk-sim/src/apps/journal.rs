@@ -13,6 +13,7 @@ use super::workloads::barriers::BarrierReport;
 use super::workloads::basic::SHARED_LIST_PATH;
 use super::workloads::commit::ProposalReport;
 use super::workloads::cron::{CRON_PATH, RunReport};
+use super::workloads::handlers::ReturnReport;
 use super::workloads::jobs::JobReport;
 use super::workloads::members::{MemberKind, MemberReport};
 use super::workloads::queues::{ItemReport, QUEUES_ROOT};
@@ -67,6 +68,7 @@ pub(crate) enum AppReport {
         count: usize,
         period: Duration,
     },
+    Returned(ReturnReport),
     /// A recipe failed with an error that must not occur.
     Failed(String),
 }
@@ -86,6 +88,7 @@ impl AppReport {
             Self::Value(path, _) | Self::Work(path, _) | Self::PeriodicWrites { path, .. } => path,
             Self::Member(kind, _) => kind.path(),
             Self::Run(_) | Self::StartingDeadline(_) => CRON_PATH,
+            Self::Returned(report) => &report.item,
             Self::Failed(_) => "/",
         }
     }

@@ -9,7 +9,7 @@ use zk_client::CancellationToken;
 use zk_recipes::cron::{CronOptions, CronRun};
 use zk_recipes::{CronJob, JobError, Schedule};
 
-use super::handlers::HandlerPlan;
+use super::handlers::{HandlerPlan, ReturnReport, STARTS_MAX, starts_with_pause};
 use crate::apps::journal::{AppReport, HeldResource};
 use crate::apps::task::AppTask;
 
@@ -49,6 +49,13 @@ impl CronPlan {
             starting_deadline: random.chance(250).then_some(period / 2),
             handlers: HandlerPlan::draw(task),
         }
+    }
+
+    /// The attempts of all scheduled times, and those after a snooze. Jumps of the servers' clocks
+    /// cause a few more.
+    fn starts_max(&self) -> u128 {
+        let attempts = starts_with_pause(self.period) * u128::from(self.max_attempts);
+        STARTS_MAX + attempts + self.handlers.delay().map_or(0, starts_with_pause)
     }
 }
 
@@ -129,6 +136,11 @@ async fn handle_run(mut task: AppTask, plan: CronPlan, run: CronRun) -> Result<(
         handlers.stop.run_until_stop(&run, holding).await;
     }
     if let Some(result) = handlers.draw_result(&mut task) {
+        task.report(AppReport::Returned(ReturnReport {
+            item: CRON_PATH.to_owned(),
+            member: format!("app{}", task.app),
+            starts_max: plan.starts_max(),
+        }));
         result.into_result()?;
     }
 

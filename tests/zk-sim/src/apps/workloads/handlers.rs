@@ -13,6 +13,22 @@ use zk_recipes::{JobError, Term};
 use crate::apps::task::AppTask;
 use crate::random::Random;
 
+/// The time in which the starts of some work are counted.
+pub(crate) const PACE_WINDOW: Duration = Duration::from_secs(60);
+/// The starts of one item on one member in that time, unless a schedule or the handler's own delays
+/// allow more. A leader that returns `Ok` has 60. A backoff from 50 ms to 10 s allows 14, and
+/// begins again when the item moves.
+pub(super) const STARTS_MAX: u128 = 80;
+
+/// A handler has failed or ended by itself, so its recipe must wait before the next start.
+#[derive(Debug, Clone)]
+pub(crate) struct ReturnReport {
+    pub(crate) item: String,
+    pub(crate) member: String,
+    /// The starts that the recipe's documentation allows in [`PACE_WINDOW`].
+    pub(crate) starts_max: u128,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum HandlerResult {
     Done,
@@ -93,6 +109,14 @@ impl HandlerPlan {
         pending().await
     }
 
+    /// The delay that the handlers request, if they do.
+    pub(super) fn delay(&self) -> Option<Duration> {
+        self.results.iter().find_map(|result| match result {
+            HandlerResult::RetryAfter(delay) | HandlerResult::Snooze(delay) => Some(*delay),
+            _ => None,
+        })
+    }
+
     /// Returns `None` if the handler continues its work.
     pub(super) fn draw_result(&self, task: &mut AppTask) -> Option<HandlerResult> {
         let returns = task.draw_mishap(self.return_per_mille);
@@ -127,6 +151,11 @@ impl StopBehaviour {
             () = term.stopping().then(|()| sleep(time)) => {}
         }
     }
+}
+
+/// The starts in [`PACE_WINDOW`], if this time lies between two of them.
+pub(super) fn starts_with_pause(pause: Duration) -> u128 {
+    PACE_WINDOW.as_millis() / pause.as_millis() + 1
 }
 
 /// Draws the `shutdown_grace` of a leader, a partition or a task.

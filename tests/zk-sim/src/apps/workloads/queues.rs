@@ -7,6 +7,7 @@ use zk_client::{Handle, Outcome};
 use zk_recipes::queue::{Delivery, DeliveryBatches, ItemBatches, QueueFormat, QueueOptions};
 use zk_recipes::{DelayQueue, Error, PriorityQueue, Queue, Result};
 
+use super::handlers::{ReturnReport, STARTS_MAX};
 use crate::apps::task::AppTask;
 use crate::apps::{AppReport, HeldResource};
 
@@ -108,6 +109,7 @@ async fn take_items(mut task: AppTask, queue: AnyQueue) {
 }
 
 async fn claim_items(mut task: AppTask, queue: AnyQueue, has_poison: bool) {
+    let member = task.draw_member_id();
     let mut batches = queue.delivery_batches(task.random.pick(&[1, 1, 3]));
     while let Some(batch) = task.expect_item("deliveries", batches.next().await) {
         let items: Vec<_> = batch
@@ -128,6 +130,11 @@ async fn claim_items(mut task: AppTask, queue: AnyQueue, has_poison: bool) {
         let is_poison = has_poison && items.iter().any(|item| item.ends_with(POISON_SUFFIX));
         if task.draw_mishap(if is_poison { 1_000 } else { 150 }) {
             for delivery in batch {
+                task.report(AppReport::Returned(ReturnReport {
+                    item: to_text(delivery.item()),
+                    member: member.clone(),
+                    starts_max: STARTS_MAX,
+                }));
                 task.release_or_drop(delivery).await;
             }
             continue;

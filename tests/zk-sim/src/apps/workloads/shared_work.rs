@@ -13,7 +13,9 @@ use zk_recipes::tasks::{
 };
 use zk_recipes::{JobError, LeaderLatch, LeaderSelector, Partitioner, Result, TaskPool, Term};
 
-use super::handlers::{HandlerPlan, HandlerResult, draw_grace};
+use super::handlers::{
+    HandlerPlan, HandlerResult, ReturnReport, STARTS_MAX, draw_grace, starts_with_pause,
+};
 use crate::apps::task::AppTask;
 use crate::apps::{AppReport, HeldResource};
 use crate::random::Random;
@@ -28,6 +30,8 @@ const LEADERSHIP: &str = "leadership";
 const WORK_NAMES: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
 /// The time between two reports of a holder.
 const REPORT_INTERVAL: Duration = Duration::from_millis(200);
+/// A candidate waits at least this long if its handler requests a delay.
+const LEADER_DELAY_MIN: Duration = Duration::from_millis(50);
 
 /// Each report but the first has the name of an item, and the token of its holder.
 #[derive(Debug, Clone)]
@@ -60,6 +64,12 @@ async fn run_candidates(
     let options = ElectionOptions::default()
         .cooldown(cooldown)
         .shutdown_grace(member.grace);
+    if let Some(delay) = member.handlers.delay() {
+        member.starts_max += starts_with_pause(delay.max(LEADER_DELAY_MIN));
+    }
+    if !cooldown.is_zero() {
+        member.starts_max = member.starts_max.min(starts_with_pause(cooldown));
+    }
     let zk = task.zk.clone();
     loop {
         let shutdown = member.restart(&mut task);
@@ -264,6 +274,7 @@ struct WorkMember {
     grace: Duration,
     handlers: HandlerPlan,
     restart_per_mille: u32,
+    starts_max: u128,
 }
 
 impl WorkMember {
@@ -276,6 +287,7 @@ impl WorkMember {
             handlers: HandlerPlan::draw(task),
             // A new member reads everything again, so restarts hide a member that waits forever.
             restart_per_mille: task.common_random.pick(&[0, 0, 100]),
+            starts_max: STARTS_MAX,
         }
     }
 
@@ -294,10 +306,15 @@ impl WorkMember {
             sleep(self.grace).await;
         };
         let work = async {
-            match term.run(self.handlers.work(&mut task)).await {
-                Ok(result) => result,
-                Err(_) => pending().await,
-            }
+            let Ok(result) = term.run(self.handlers.work(&mut task)).await else {
+                return pending().await;
+            };
+            task.report(AppReport::Returned(ReturnReport {
+                item: format!("{}/{name}", self.path),
+                member: self.id.clone(),
+                starts_max: self.starts_max,
+            }));
+            result
         };
         tokio::select! {
             biased;

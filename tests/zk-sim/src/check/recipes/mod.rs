@@ -24,6 +24,7 @@
 //! | R19 | after all faults have ended, a good job begins soon, although others fail ahead of it |
 //! | R20 | after all faults have ended, each item gets a holder and keeps it; declines expire |
 //! | R21 | when no work is left, the recipes send only their periodic writes |
+//! | R22 | work that keeps failing or ending has a limited number of starts in a minute |
 
 mod barriers;
 mod commit;
@@ -31,6 +32,7 @@ mod cron;
 mod holders;
 mod jobs;
 mod members;
+mod pace;
 mod queues;
 pub(crate) mod rest;
 mod shared_work;
@@ -54,6 +56,7 @@ use commit::CommitChecker;
 use holders::HolderChecker;
 use jobs::JobChecker;
 use members::MemberChecker;
+use pace::PaceChecker;
 use queues::QueueChecker;
 use rest::RestChecker;
 use shared_work::WorkChecker;
@@ -77,6 +80,7 @@ pub(crate) struct RecipeChecker {
     work: BTreeMap<&'static str, WorkChecker>,
     commits: CommitChecker,
     rest: RestChecker,
+    pace: PaceChecker,
     starting_deadline: Option<Duration>,
     /// The last reports about each path, as text.
     recent_reports: BTreeMap<String, VecDeque<String>>,
@@ -284,6 +288,9 @@ impl RecipeChecker {
                 Ok(None)
             }
             AppReport::Job(name, report) => self.jobs.on_report(&name, report),
+            AppReport::Returned(report) => {
+                named("R22", self.pace.on_return(now, report)).map(|()| None)
+            }
             AppReport::Failed(what) => Err(("R6", format!("app {app}: {what}"))),
         }
     }
