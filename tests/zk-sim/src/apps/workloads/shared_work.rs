@@ -11,7 +11,9 @@ use zk_recipes::election::{ElectionOptions, LeaderGuard};
 use zk_recipes::tasks::{
     PartitionGuard, PartitionerOptions, Standby, Task, TaskGuard, TaskPoolOptions,
 };
-use zk_recipes::{JobError, LeaderLatch, LeaderSelector, Partitioner, Result, TaskPool, Term};
+use zk_recipes::{
+    JobError, LeaderLatch, LeaderSelector, LossReason, Partitioner, Result, TaskPool, Term,
+};
 
 use super::handlers::{
     HandlerPlan, HandlerResult, ReturnReport, STARTS_MAX, draw_grace, starts_with_pause,
@@ -33,11 +35,13 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// A candidate waits at least this long if its handler requests a delay.
 const LEADER_DELAY_MIN: Duration = Duration::from_millis(50);
 
-/// Each report but the first has the name of an item, and the token of its holder.
+/// Each report but the first two has the name of an item, and the token of its holder.
 #[derive(Debug, Clone)]
 pub(crate) enum WorkReport {
     /// The application takes part in the work on these items.
     Joined(&'static [&'static str]),
+    /// A holder ends because its client has had no confirmation of its session for too long.
+    LeaseExpired,
     Began(String, i64),
     Ended(String, i64),
     /// A worker continues a task at this position.
@@ -331,9 +335,11 @@ async fn report_holding(task: AppTask, path: &'static str, name: &str, term: &Te
         path,
         WorkReport::Began(name.into(), resource.token),
     ));
-    let _ended = ReportOnDrop {
+    let _ended = ReportEndOnDrop {
         task: &task,
-        report: AppReport::Work(path, WorkReport::Ended(name.into(), resource.token)),
+        path,
+        name,
+        term,
     };
     let work = async {
         loop {
@@ -345,13 +351,20 @@ async fn report_holding(task: AppTask, path: &'static str, name: &str, term: &Te
 }
 
 /// A recipe's `run` ends its handler by dropping it.
-struct ReportOnDrop<'a> {
+struct ReportEndOnDrop<'a> {
     task: &'a AppTask,
-    report: AppReport,
+    path: &'static str,
+    name: &'a str,
+    term: &'a Term,
 }
 
-impl Drop for ReportOnDrop<'_> {
+impl Drop for ReportEndOnDrop<'_> {
     fn drop(&mut self) {
-        self.task.report(self.report.clone());
+        let report = |event| self.task.report(AppReport::Work(self.path, event));
+        let loss = self.term.loss();
+        if loss.is_some_and(|lost| lost.reason == LossReason::LeaseExpired) {
+            report(WorkReport::LeaseExpired);
+        }
+        report(WorkReport::Ended(self.name.into(), self.term.token().get()));
     }
 }

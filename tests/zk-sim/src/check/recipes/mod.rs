@@ -263,6 +263,10 @@ impl RecipeChecker {
             AppReport::Member(kind, report) => {
                 named("R12", self.members.on_report(app, kind, report))
             }
+            AppReport::Work(_, WorkReport::LeaseExpired) => {
+                self.rest.on_lease_expired(now);
+                Ok(Some(CoveragePoint::RecipeLost))
+            }
             AppReport::Work(path, report) => {
                 if let WorkReport::Ended(name, _) = &report {
                     let item = format!("{path}/{name}");

@@ -62,6 +62,12 @@ impl RestChecker {
         self.since = Some(now);
     }
 
+    /// The usual delays of a slow network can outlast a very short session's lease. For the
+    /// recipes, that is a fault.
+    pub(super) fn on_lease_expired(&mut self, now: SimTime) {
+        self.since = self.since.map(|_| now);
+    }
+
     /// Allows a workload this number of writes in each period. The first and the last period can
     /// lie partly in the [`QUIET_TIME`].
     pub(super) fn allow_writes(&mut self, path: &'static str, count: usize, period: Duration) {

@@ -25,6 +25,7 @@ impl WorkChecker {
                 self.names = names;
                 Ok(None)
             }
+            WorkReport::LeaseExpired => Ok(None),
             WorkReport::Began(name, token) => {
                 work.insert((name, token));
                 Ok(Some(CoveragePoint::RecipeWorkAssigned))
