@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::{
-    ErrorCode, ExtendedOp, MultiOp, MultiResult, OpCode, ReadOp, Request, Response, Stat,
+    CreateMode, ErrorCode, ExtendedOp, MultiOp, MultiResult, OpCode, ReadOp, Request, Response,
+    Stat,
 };
 
 use super::create::{Create, CreateOwned, parse_sequence_number};
@@ -240,7 +241,7 @@ impl Txn {
         if let Some(first_error) = self.first_error {
             return Pending::failed(first_error);
         }
-        let paths: Vec<_> = self.ops.iter().map(|op| op.path().to_owned()).collect();
+        let targets: Vec<_> = self.ops.iter().map(OpTarget::of).collect();
         let handle = self.handle.clone();
         let reply = OutgoingRequest::new(Request::Multi(self.ops), self.timeout).send(
             self.handle,
@@ -252,7 +253,7 @@ impl Txn {
         );
         let released = self.released;
         reply.and_then(move |results| {
-            let results = to_results(&handle, &paths, results)?;
+            let results = to_results(&handle, &targets, results)?;
             released.iter().for_each(NodeDeletedFlag::set);
             Ok(results)
         })
@@ -354,29 +355,57 @@ pub(crate) fn mismatched_results_error() -> Error {
     Error::new(OpCode::MULTI, None, kind, Outcome::Unknown)
 }
 
+/// The parts of an operation that its result needs.
+struct OpTarget {
+    path: String,
+    is_sequential: bool,
+}
+
+impl OpTarget {
+    fn of(op: &MultiOp) -> Self {
+        let mode = match op {
+            MultiOp::Create(create) => create.mode(),
+            _ => None,
+        };
+        Self {
+            path: op.path().to_owned(),
+            is_sequential: mode.is_some_and(CreateMode::is_sequential),
+        }
+    }
+}
+
+/// After its last number, a directory gives each sequential znode the same name.
+const LAST_NUMBER_HINT: &str = "the directory has probably used all its 2^31 sequence numbers, so \
+                                empty it, delete it and create it again; the workers of a job \
+                                queue do that once it is paused and has few ready jobs";
+
 /// The reply to a failed multi has one error for each operation: success before the failed
 /// operation, and "runtime inconsistency" after it.
 fn to_results(
     handle: &Handle,
-    paths: &[String],
+    targets: &[OpTarget],
     results: Vec<MultiResult>,
 ) -> Result<Vec<TxnResult>> {
     for (index, result) in results.iter().enumerate() {
         if let MultiResult::Error(code) = *result
             && !matches!(code, ErrorCode::OK | ErrorCode::RUNTIME_INCONSISTENCY)
         {
-            let path = paths.get(index).cloned();
-            let error = Error::not_applied(OpCode::MULTI, path, ErrorKind::from_code(code));
+            let target = targets.get(index);
+            let path = target.map(|target| target.path.clone());
+            let mut error = Error::not_applied(OpCode::MULTI, path, ErrorKind::from_code(code));
+            if code == ErrorCode::NODE_EXISTS && target.is_some_and(|target| target.is_sequential) {
+                error = error.with_hint(LAST_NUMBER_HINT);
+            }
             let error = error.map_path(|path| handle.strip_chroot(path));
             return Err(error.with_txn_index(index));
         }
     }
-    if results.len() != paths.len() {
+    if results.len() != targets.len() {
         return Err(mismatched_results_error());
     }
     results
         .into_iter()
-        .zip(paths)
+        .zip(targets.iter().map(|target| &target.path))
         .map(|(result, path)| to_result(handle, path, result))
         .collect()
 }
