@@ -52,7 +52,7 @@ async fn run_demo(servers: &str) -> anyhow::Result<()> {
     timeline.print("operator", &format!("puts image {image} back, width 640"));
     // A crash between these two calls leaves the dead letter, and loses no job.
     queue.put(&ResizeJob { image, width: 640 }).await?;
-    queue.delete_dead(&dead.name).await?;
+    queue.delete(dead.id).await?;
 
     let mut resized = BTreeSet::new();
     while resized.len() < 5 {

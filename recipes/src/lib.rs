@@ -78,6 +78,8 @@
 //! | `zk_recipes_jobs_total` | counter | attempts of the jobs at `path`, by `result` |
 //! | `zk_recipes_queue_jobs` | gauge | jobs in the [`JobQueue`] at `path`, by `state` |
 //! | `zk_recipes_queue_oldest_ready_seconds` | gauge | age of its oldest ready job, or 0 |
+//! | `zk_recipes_queue_paused` | gauge | 1 while it is paused, otherwise 0 |
+//! | `zk_recipes_dead_letters_deleted_total` | counter | deletions for its `max_dead_letters` |
 //! | `zk_recipes_job_wait_seconds` | histogram | time for which a job was due before an attempt |
 //! | `zk_recipes_job_seconds` | histogram | time for which a handler ran |
 //! | `zk_recipes_cron_last_success_seconds` | gauge | Unix time of the last successful run |
@@ -347,7 +349,7 @@ pub use group::{Fleet, Group, PersistentNode, TtlNode};
 pub use guard::term::{LossPolicy, Term};
 pub use guard::{AnyGuard, Guard};
 pub use handler::JobError;
-pub use job_queue::{Job, JobQueue};
+pub use job_queue::{Job, JobId, JobQueue};
 pub use layout::{Layout, escape_name, unescape_name};
 pub use lock::options::LockOptions;
 pub use lock::{MultiLock, Mutex, RwLock, Semaphore};

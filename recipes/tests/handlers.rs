@@ -126,7 +126,7 @@ impl Recipe {
     /// Adds the one job or task. The other recipes always have work.
     async fn add_work(self, zk: &Client) {
         match self {
-            Self::Jobs => JobQueue::new(zk, PATH).put(&()).await.unwrap(),
+            Self::Jobs => _ = JobQueue::new(zk, PATH).put(&()).await.unwrap(),
             Self::Tasks => TaskPool::new(zk, PATH)
                 .publish("only", &Task::new(""))
                 .await

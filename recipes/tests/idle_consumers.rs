@@ -98,7 +98,7 @@ async fn measure_bytes(consumers: usize, backlog: usize, way: ConsumeWay) -> Con
     let start = sum_bytes(&clients);
     for _ in 0..ITEMS {
         match backlog {
-            _ if way == ConsumeWay::Jobs => jobs.put(&()).await.unwrap(),
+            _ if way == ConsumeWay::Jobs => _ = jobs.put(&()).await.unwrap(),
             0 => Queue::new(&producer.zk, "/q").put("").await.unwrap(),
             _ => delayed.put_after(Duration::ZERO, "").await.unwrap(),
         }

@@ -3,8 +3,10 @@
 use std::future::pending;
 use std::time::Duration;
 
+use tempfile::NamedTempFile;
 use tokio::time::Instant;
-use tracing::subscriber::NoSubscriber;
+use tracing::Dispatch;
+use tracing::subscriber::{DefaultGuard, NoSubscriber};
 use zk_recipes::{Config, TtlNode};
 use zk_testkit::{ErrorCode, OpCode};
 
@@ -17,16 +19,48 @@ use crate::common::{
 
 /// Returns the warnings of this thread during `work`.
 pub(crate) async fn record_warnings(work: impl Future<Output = ()>) -> String {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    // If only one dispatcher exists, a thread without it disables log lines for all threads.
-    let _second = tracing::Dispatch::new(NoSubscriber::new());
-    let subscriber = tracing_subscriber::fmt()
-        .with_max_level(tracing::Level::WARN)
-        .with_ansi(false)
-        .with_writer(file.reopen().unwrap());
-    let _default = tracing::subscriber::set_default(subscriber.finish());
+    let log = WarningLog::start();
     or_timeout(work).await;
-    std::fs::read_to_string(file).unwrap()
+    log.read()
+}
+
+/// Waits until this thread logs a warning that contains `text`.
+pub(crate) async fn wait_for_warning(text: &str) {
+    let log = WarningLog::start();
+    or_timeout(async {
+        while !log.read().contains(text) {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    })
+    .await;
+}
+
+/// Collects the warnings of this thread until it is dropped.
+struct WarningLog {
+    file: NamedTempFile,
+    _default: DefaultGuard,
+    /// If only one dispatcher exists, a thread without it disables log lines for all threads.
+    _second: Dispatch,
+}
+
+impl WarningLog {
+    fn start() -> Self {
+        let file = NamedTempFile::new().unwrap();
+        let second = Dispatch::new(NoSubscriber::new());
+        let subscriber = tracing_subscriber::fmt()
+            .with_max_level(tracing::Level::WARN)
+            .with_ansi(false)
+            .with_writer(file.reopen().unwrap());
+        Self {
+            file,
+            _default: tracing::subscriber::set_default(subscriber.finish()),
+            _second: second,
+        }
+    }
+
+    fn read(&self) -> String {
+        std::fs::read_to_string(&self.file).unwrap()
+    }
 }
 
 #[tokio::test]

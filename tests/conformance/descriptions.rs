@@ -217,7 +217,8 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
         Holder::from_stream(|actor| run_worker(job_queue(actor)))
             .with_jobs(async |actor: Actor| {
                 let jobs = JobQueue::<&str>::new(&actor.zk, &actor.path);
-                Ok(jobs.put_all(actor.jobs).await?)
+                jobs.put_all(actor.jobs).await?;
+                Ok(())
             })
             .with_job_handlers()
             .with_background_task()

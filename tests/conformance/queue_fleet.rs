@@ -250,7 +250,7 @@ impl QueueFleet {
     async fn put(&self) -> Result<()> {
         let (zk, path) = (&self.run.admin, &self.run.actors.peer.path);
         match self.kind {
-            QueueKind::Jobs => JobQueue::new(zk, path).put(&()).await?,
+            QueueKind::Jobs => _ = JobQueue::new(zk, path).put(&()).await?,
             QueueKind::Plain => Queue::new(zk, path).put("").await?,
             QueueKind::Priority => priority_queue(zk, path).put(1, "").await?,
             QueueKind::Delay => {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use zk_client::{CancellationToken, Client};
 use zk_recipes::cache::{ChildrenCache, NodeCache, TreeCache};
+use zk_recipes::job_queue::JobState;
 use zk_recipes::tasks::{PartitionerOptions, Task, TaskPoolOptions};
 use zk_recipes::{
     AtomicLong, Barrier, Config, ConfigStore, CronJob, Ddns, DelayQueue, DoubleBarrier, Fleet,
@@ -94,10 +95,16 @@ async fn call_queues(zk: &Client) -> Result<()> {
 
     let jobs = JobQueue::<u32>::new(zk, "/jobs");
     jobs.put(&1).await?;
-    jobs.put_after(HOUR, &2).await?;
-    jobs.put_in_txn(zk.txn(), &[3]).await?.commit_once().await?;
+    let id = jobs.put_after(HOUR, &2).await?;
+    let (txn, _ids) = jobs.put_in_txn(zk.txn(), &[3]).await?;
+    txn.commit_once().await?;
     jobs.stats().await?;
-    jobs.retry_dead("none").await.map(drop)
+    jobs.pause().await?;
+    jobs.retry(id).await?;
+    jobs.delete(id).await?;
+    jobs.retry_all(JobState::Dead).await?;
+    jobs.purge(JobState::Ready).await?;
+    jobs.resume().await
 }
 
 async fn call_locks(zk: &Client) -> Result<()> {

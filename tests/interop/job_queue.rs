@@ -1,5 +1,5 @@
 //! A program in another language adds a job with one create, and our worker runs it. A retry keeps
-//! the fields that only that program knows.
+//! the fields that only that program knows. An operator's calls work on both kinds of server.
 
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use super::recipes::with_timeout;
 use crate::common::{python_command, run_command};
 
 const PATH: &str = "/jobs/resize";
+const HOUR: Duration = Duration::from_secs(3600);
 
 #[derive(Deserialize)]
 struct Resize {
@@ -28,6 +29,50 @@ async fn a_job_from_kazoo_is_retried_and_done_on_our_server() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_job_from_kazoo_is_retried_and_done_on_apaches_server() {
     run_job_from_kazoo(ServerKind::Apache).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_acts_on_the_jobs_on_apaches_server() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = ServerProcess::start(ServerKind::Apache, &ServerSettings::new(directory.path()));
+    let zk = Client::connect(&*server.address().to_string())
+        .await
+        .unwrap();
+    let options = JobQueueOptions::default().backoff(HOUR).max_attempts(2);
+    let queue = JobQueue::<u32>::with_options(&zk, PATH, options.max_dead_letters(3));
+    let operator = async {
+        let reminder = queue.put_after(HOUR, &0).await.unwrap();
+        queue.put_all(&[1, 2, 3, 4, 5]).await.unwrap();
+        wait_for_counts(&queue, [0, 0, 6, 0]).await;
+
+        queue.pause().await.unwrap();
+        assert_eq!(queue.retry_all(JobState::Delayed).await, Ok(5));
+        assert_eq!(queue.delete(reminder).await, Ok(true));
+        wait_for_counts(&queue, [5, 0, 0, 0]).await;
+        assert!(queue.stats().await.unwrap().is_paused);
+        queue.resume().await.unwrap();
+        wait_for_counts(&queue, [0, 0, 0, 3]).await;
+
+        queue.pause().await.unwrap();
+        let dead = queue.list(JobState::Dead, 1).await.unwrap().remove(0);
+        assert_eq!(queue.retry(dead.id).await, Ok(true));
+        wait_for_counts(&queue, [1, 0, 0, 2]).await;
+        assert_eq!(queue.purge(JobState::Ready).await, Ok(1));
+        assert_eq!(queue.purge(JobState::Dead).await, Ok(2));
+    };
+    let worker = queue.run(operator, |_| async { Err("an outage".into()) });
+    with_timeout("the operator is done", worker).await.unwrap();
+}
+
+/// Waits for these numbers of ready, running, delayed and dead jobs.
+async fn wait_for_counts(queue: &JobQueue<u32>, expected: [usize; 4]) {
+    loop {
+        let stats = queue.stats().await.unwrap();
+        if [stats.ready, stats.running, stats.delayed, stats.dead] == expected {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
 }
 
 async fn run_job_from_kazoo(kind: ServerKind) {

@@ -536,6 +536,13 @@ impl Term {
         self.first_part.start_timer();
     }
 
+    /// Sets the span in which a loss is logged. Does nothing after the end.
+    pub(crate) fn set_span(&self, span: Span) {
+        if let Some(current) = &mut *self.first_part.span() {
+            *current = span;
+        }
+    }
+
     /// Moves the limit from [`set_time_limit`](Self::set_time_limit) to `time` from now, unless it
     /// is later already, or the term has ended.
     pub(crate) fn extend_time_limit(&self, time: Duration) {
@@ -658,9 +665,8 @@ impl NodeTerm {
         self
     }
 
-    fn take_span(&self) -> Span {
-        let mut span = self.span.lock().unwrap_or_else(PoisonError::into_inner);
-        span.take().unwrap_or_else(Span::none)
+    fn span(&self) -> MutexGuard<'_, Option<Span>> {
+        self.span.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) const fn policy(&self) -> LossPolicy {
@@ -817,7 +823,7 @@ impl NodeTerm {
         self.dependents().iter().for_each(CancellationToken::cancel);
         self.changed.notify_waiters();
 
-        let span = self.take_span();
+        let span = self.span().take().unwrap_or_else(Span::none);
         if self.resource == Resource::Leadership {
             lock_metrics::add_to_gauge(LEADER_GAUGE, parent_of(&self.path), -1.0);
             if loss.is_none() {

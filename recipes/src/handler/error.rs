@@ -107,8 +107,10 @@ impl JobError {
     }
 
     /// Runs the job again after `delay`, without counting this call towards `max_attempts`. Return
-    /// it if the job cannot begin yet, for example while a [`Semaphore`](crate::Semaphore) has no
-    /// free permit. A job can snooze any number of times.
+    /// it if the job waits for something of its own, such as an export that is not finished yet. A
+    /// job can snooze any number of times. In a queue, each snooze costs about five writes, so
+    /// [wait for a permit](crate::guide::jobs#limit-calls-across-the-fleet) instead of snoozing a
+    /// whole backlog.
     #[must_use]
     pub fn snooze(delay: Duration) -> Self {
         Self {

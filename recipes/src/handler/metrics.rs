@@ -54,6 +54,13 @@ pub(crate) fn record_last_success(path: &str, time: SystemTime) {
     );
 }
 
+/// Counts the dead letters that a worker has deleted to keep their limit.
+pub(crate) fn add_deleted_dead_letters(path: &str, count: u64) {
+    #[cfg(feature = "metrics")]
+    metrics::counter!("zk_recipes_dead_letters_deleted_total", "path" => path.to_owned())
+        .increment(count);
+}
+
 /// Sets the gauges of a job queue.
 #[cfg(feature = "metrics")]
 pub(crate) fn record_stats(path: &str, stats: &crate::job_queue::JobStats) {
@@ -68,4 +75,6 @@ pub(crate) fn record_stats(path: &str, stats: &crate::job_queue::JobStats) {
     }
     metrics::gauge!("zk_recipes_queue_oldest_ready_seconds", "path" => path.to_owned())
         .set(stats.oldest_ready_age.unwrap_or_default());
+    metrics::gauge!("zk_recipes_queue_paused", "path" => path.to_owned())
+        .set(u8::from(stats.is_paused));
 }

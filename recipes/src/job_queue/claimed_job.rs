@@ -15,14 +15,17 @@ use tracing::{error, warn};
 use zk_client::ops::TxnOp;
 use zk_client::{CodecError, Handle, Stat, TxnResult};
 
-use super::document::{JobFailure, set_attempts};
-use super::store::{JobStore, JobTarget, read_clock};
+use super::JobId;
+use super::document::{JobDocument, JobFailure, JobUpdate};
+use super::record::id_of_ready_job;
+use super::store::{JobStore, JobTarget, explain_full_quota, read_clock};
 use crate::error::{Error, LossReason, Result};
 use crate::guard::term::Term;
 use crate::handler::metrics::record_wait;
 use crate::handler::{HandlerResult, JobError, RetryAdvice};
 use crate::layout::JobDirectory;
 use crate::queue::claim_source::ClaimedNode;
+use crate::queue::failed_items::ItemOrigin;
 use crate::queue::item_node::{ExpectedNode, commit_if_present, item_txn};
 use crate::queue::state::is_missing;
 use crate::support::arguments::DURATION_MAX;
@@ -41,17 +44,23 @@ const CRASH_MESSAGE: &str = "the attempt has no result: its worker has crashed, 
 pub(super) struct ClaimedJob {
     store: Arc<JobStore>,
     claimed: ClaimedNode,
+    pub(super) id: JobId,
     /// The number of attempts that the job has failed.
     pub(super) failures: u32,
 }
 
 impl ClaimedJob {
-    pub(super) fn new(store: &Arc<JobStore>, claimed: ClaimedNode, failures: u32) -> Self {
-        let store = Arc::clone(store);
+    /// `document` is `None` if the znode contains no job.
+    pub(super) fn new(
+        store: &Arc<JobStore>,
+        claimed: ClaimedNode,
+        document: Option<&JobDocument<'_>>,
+    ) -> Self {
         Self {
-            store,
+            store: Arc::clone(store),
+            id: id_of_ready_job(&claimed.name, &claimed.node, document),
+            failures: document.map_or(0, |document| document.attempts),
             claimed,
-            failures,
         }
     }
 
@@ -116,7 +125,8 @@ impl ClaimedJob {
             JobTarget::Delayed(read_clock(&zk).await? + delay.min(DURATION_MAX))
         };
         let acl = zk.read_acl_for_move(&self.path()).await?;
-        let create = self.store.create_job(target, self.data().clone());
+        let data = JobUpdate::new(self.id).apply_to(self.data())?;
+        let create = self.store.create_job(target, self.id, data);
         self.remove_with(create.acl(acl).into()).await.map(drop)
     }
 
@@ -145,17 +155,23 @@ impl ClaimedJob {
                 .map(drop);
         };
         warn!(
-            path = self.path(), %error,
+            path = self.path(), id = %self.id, %error,
             "cannot decode the job; leaving it to other workers, and it dies after a day"
         );
-        self.store.ready.skip_item(&self.claimed.name, time_left);
+        let ClaimedNode { name, node, claim } = &self.claimed;
+        let origin = ItemOrigin {
+            session: claim.session().id(),
+            czxid: node.stat.czxid,
+        };
+        self.store.ready.skip_item(name, origin, time_left);
         Ok(())
     }
 
     /// Logs that a write was refused. This worker then skips the job with exponential backoff, so
     /// that it finishes other jobs.
     pub(super) fn on_write_error(&self, error: &Error, consequence: &str) {
-        warn!(path = self.path(), %error, "{consequence}");
+        let error = explain_full_quota(error.clone());
+        warn!(path = self.path(), id = %self.id, %error, "{consequence}");
         let is_claim_lost = matches!(error, Error::Lost(_)) || error.session_end().is_some();
         if !is_claim_lost {
             self.store.ready.skip_item_with_backoff(&self.claimed.name);
@@ -178,16 +194,27 @@ impl ClaimedJob {
         let target = delay.map_or(JobTarget::Dead(now), |delay| {
             JobTarget::Delayed(now + delay)
         });
-        let failure = JobFailure::new(error.to_string(), host, now);
-        let data = set_attempts(self.data(), failures, Some(failure))?;
-        let create = self.store.create_job(target, data);
+        let id = self.id;
+        let mut update = JobUpdate::new(id);
+        update.attempts = Some(failures);
+        update.last_error = Some(JobFailure::new(error.to_string(), host, now));
+        let create = self
+            .store
+            .create_job(target, id, update.apply_to(self.data())?);
         self.remove_with(create.acl(acl).into()).await?;
 
         let Some(delay) = delay else {
-            error!(path, attempts = failures, %error, "the job has failed, and is a dead letter");
+            error!(
+                path, %id, attempts = failures, %error,
+                "the job has failed, and is a dead letter"
+            );
+            self.store.job_has_died.notify_one();
             return Ok(HandlerResult::Dead);
         };
-        warn!(path, attempts = failures, ?delay, %error, "the job has failed; retrying it later");
+        warn!(
+            path, %id, attempts = failures, ?delay, %error,
+            "the job has failed; retrying it later"
+        );
         Ok(HandlerResult::Failed)
     }
 

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 use zk_client::CodecError;
 
+use super::JobId;
 use crate::error::Result;
 use crate::layout::json::set_fields;
 
@@ -33,16 +34,21 @@ pub struct JobFailure {
 }
 
 impl JobFailure {
-    pub(super) fn new(mut message: String, host: Option<String>, time: SystemTime) -> Self {
-        while message.len() > ERROR_BYTES_MAX {
-            message.pop();
-        }
+    pub(super) fn new(message: String, host: Option<String>, time: SystemTime) -> Self {
         let time = Some(time);
-        Self {
+        let failure = Self {
             message,
             host,
             time,
+        };
+        failure.shorten()
+    }
+
+    fn shorten(mut self) -> Self {
+        while self.message.len() > ERROR_BYTES_MAX {
+            self.message.pop();
         }
+        self
     }
 }
 
@@ -55,6 +61,8 @@ fn serialize_in_ms<S: Serializer>(time: &Option<SystemTime>, out: S) -> Result<S
 /// The fields of a stored job that this version knows.
 #[derive(Debug)]
 pub(super) struct JobDocument<'a> {
+    /// `None` if the field is missing, or is no UUID.
+    pub(super) id: Option<JobId>,
     pub(super) args: &'a RawValue,
     /// The number of failed attempts.
     pub(super) attempts: u32,
@@ -67,54 +75,66 @@ impl<'a> JobDocument<'a> {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(data).map_err(invalid)?;
         let text_of = |name| fields.get(name).map_or("null", |value| value.get());
         let attempts: Option<u32> = serde_json::from_str(text_of("attempts")).map_err(invalid)?;
+        // An id or an error in another format must not keep the job from running.
+        let last_error = serde_json::from_str(text_of("last_error")).ok();
         Ok(Self {
+            id: serde_json::from_str(text_of("id")).ok(),
             args: fields
                 .get("args")
                 .ok_or_else(|| CodecError::new(EXPECTED_DOCUMENT))?,
             attempts: attempts.unwrap_or(0),
-            // An error in another format must not keep the job from running.
-            last_error: serde_json::from_str(text_of("last_error")).ok(),
+            last_error: last_error.map(JobFailure::shorten),
         })
     }
 }
 
 const EXPECTED_DOCUMENT: &str = "expected a JSON object with the field args";
 
+/// Whether the data of a znode is a job.
+#[must_use]
+pub fn is_job_document(data: &[u8]) -> bool {
+    JobDocument::parse(data).is_ok()
+}
+
 /// Encodes a job that has had no attempt.
-pub(super) fn encode_new_job(args: &impl Serialize) -> Result<Bytes> {
+pub(super) fn encode_new_job(id: JobId, args: &impl Serialize) -> Result<Bytes> {
     #[derive(Serialize)]
-    struct NewJob<A> {
+    struct NewDocument<A> {
+        id: JobId,
         args: A,
     }
-    Ok(serde_json::to_vec(&NewJob { args })
+    Ok(serde_json::to_vec(&NewDocument { id, args })
         .map_err(CodecError::new)?
         .into())
 }
 
-/// Sets the attempts of a job, and its last error if there is a new one. Data that is no job stays
-/// as it is, so that an operator can inspect it.
-pub(super) fn set_attempts(
-    data: &Bytes,
-    attempts: u32,
-    last_error: Option<JobFailure>,
-) -> Result<Bytes> {
-    #[derive(Serialize)]
-    struct JobChanges {
-        attempts: u32,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        last_error: Option<JobFailure>,
+/// The fields that a move writes. Each move writes the id, because another program may have added
+/// the job without a valid one.
+#[derive(Debug, Serialize)]
+pub(super) struct JobUpdate {
+    id: JobId,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) attempts: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) last_error: Option<JobFailure>,
+}
+
+impl JobUpdate {
+    pub(super) const fn new(id: JobId) -> Self {
+        Self {
+            id,
+            attempts: None,
+            last_error: None,
+        }
     }
-    if JobDocument::parse(data).is_err() {
-        return Ok(data.clone());
+
+    /// Data that is no job stays as it is, so that an operator can inspect it.
+    pub(super) fn apply_to(&self, data: &Bytes) -> Result<Bytes> {
+        if !is_job_document(data) {
+            return Ok(data.clone());
+        }
+        Ok(set_fields(data, self)?.into())
     }
-    Ok(set_fields(
-        data,
-        &JobChanges {
-            attempts,
-            last_error,
-        },
-    )?
-    .into())
 }
 
 #[cfg(test)]
@@ -125,12 +145,19 @@ mod tests {
         JobFailure::new(message.to_owned(), None, SystemTime::UNIX_EPOCH)
     }
 
+    fn record_failure(data: &Bytes, attempts: u32, message: &str) -> Bytes {
+        let mut update = JobUpdate::new(JobId::random());
+        update.attempts = Some(attempts);
+        update.last_error = Some(failure(message));
+        update.apply_to(data).unwrap()
+    }
+
     #[test]
     fn a_failure_keeps_the_bytes_of_the_arguments_and_unknown_fields() {
         let known = r#"{"trace": "a",  "args": {"z": 1.10, "a": 123456789012345678901234567890}"#;
         let data = Bytes::from(format!("{known}}}"));
-        let failed = set_attempts(&data, 1, Some(failure("first"))).unwrap();
-        let failed = set_attempts(&failed, 2, Some(failure("second"))).unwrap();
+        let failed = record_failure(&data, 1, "first");
+        let failed = record_failure(&failed, 2, "second");
         assert!(failed.starts_with(known.as_bytes()));
         let document = JobDocument::parse(&failed).unwrap();
         assert_eq!(document.attempts, 2);
@@ -147,6 +174,7 @@ mod tests {
         for (text, is_job) in [
             (r#"{"args":null}"#, true),
             (r#"{"args":1,"attempts":null,"last_error":"text"}"#, true),
+            (r#"{"args":1,"id":{"order":7}}"#, true),
             (r#"{"args":1,"attempts":-1}"#, false),
             (r#"{"image":17}"#, false),
             ("[1]", false),

@@ -1,25 +1,24 @@
-//! What an operator sees of a job queue, and does with its dead letters.
+//! What an operator sees of a job queue.
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use zk_client::ops::ReadResult;
-use zk_client::{ErrorKind, Handle, Node};
+use zk_client::{ErrorKind, Handle};
 
-use super::document::{JobDocument, JobFailure, set_attempts};
-use super::store::{JobStore, JobTarget, read_clock};
+use super::pause::has_pause;
+use super::record::{JobRecord, parse_job_record};
+use super::store::{JobStore, read_clock};
 use crate::error::Result;
 use crate::layout::{JobDirectory, QueueFormat, parse_job_time};
-use crate::queue::state::is_missing;
-use crate::support::arguments::check_name;
 use crate::support::attempts::RetryExt;
 use crate::support::clock::{from_unix_ms, wall_clock_now};
 use crate::support::stale_reads::{is_stale, sync_unless_read_only};
 
-/// The most jobs that a list reads at the same time.
-const CONCURRENT_READS_MAX: usize = 32;
+/// The most jobs that one call reads or changes at the same time.
+pub(super) const CONCURRENT_REQUESTS_MAX: usize = 32;
 
 /// The state of a job that is not done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -62,49 +61,8 @@ pub struct JobStats {
     /// For how long the first ready job has been ready. The ensemble's clock decides, unless this
     /// client cannot write. `None` if no job is ready.
     pub oldest_ready_age: Option<Duration>,
-}
-
-/// A stored job, from [`JobQueue::list`](crate::JobQueue::list).
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct JobRecord {
-    /// The name of its znode. A job gets a new name with each retry.
-    pub name: String,
-    /// When a ready or running job became ready, a delayed job is due, or a dead letter died.
-    pub time: SystemTime,
-    /// The arguments as JSON. If the znode contains no job, this is its data, and
-    /// [`last_error`](Self::last_error) says so.
-    pub args: String,
-    /// The number of failed attempts.
-    pub attempts: u32,
-    /// Why the last attempt has failed.
-    pub last_error: Option<JobFailure>,
-}
-
-impl JobRecord {
-    fn new(name: String, node: &Node) -> Self {
-        let time = parse_job_time(&name).map_or(from_unix_ms(node.stat.ctime), from_unix_ms);
-        match JobDocument::parse(&node.data) {
-            Ok(JobDocument {
-                args,
-                attempts,
-                last_error,
-            }) => Self {
-                name,
-                time,
-                args: args.get().to_owned(),
-                attempts,
-                last_error,
-            },
-            Err(error) => Self {
-                name,
-                time,
-                args: String::from_utf8_lossy(&node.data).into_owned(),
-                attempts: 0,
-                last_error: Some(JobFailure::new(error.to_string(), None, time)),
-            },
-        }
-    }
+    /// Whether the queue is [paused](crate::JobQueue::pause).
+    pub is_paused: bool,
 }
 
 impl JobStore {
@@ -117,9 +75,16 @@ impl JobStore {
             .get(self.path_of(JobDirectory::Ready))
             .get(self.path_of(JobDirectory::Delayed))
             .get(self.path_of(JobDirectory::Dead))
-            .children(self.path_of(JobDirectory::Running));
+            .children(self.path_of(JobDirectory::Running))
+            .children(&self.path);
+        let mut results = reads.await?;
+        let is_paused = match results.pop() {
+            Some(Ok(ReadResult::Children(names))) => has_pause(&names),
+            Some(Err(error)) if error.kind() != ErrorKind::NoNode => return Err(error.into()),
+            _ => false,
+        };
         let mut counts = [0; 4];
-        for (count, result) in counts.iter_mut().zip(reads.await?) {
+        for (count, result) in counts.iter_mut().zip(results) {
             *count = match result {
                 Ok(ReadResult::Node(node)) => usize::try_from(node.stat.num_children).unwrap_or(0),
                 Ok(ReadResult::Children(names)) => sort_ready_names(names).len(),
@@ -140,6 +105,7 @@ impl JobStore {
             delayed,
             dead,
             oldest_ready_age,
+            is_paused,
         })
     }
 
@@ -164,18 +130,24 @@ impl JobStore {
         self.check()?;
         let zk = &self.zk.retrying();
         sync_unless_read_only(zk, &self.path).await?;
-        let (directory, mut names) = match state {
-            JobState::Ready => (JobDirectory::Ready, self.list_ready_names(zk, limit).await?),
-            JobState::Running => (JobDirectory::Ready, self.list_running_names(zk).await?),
-            JobState::Delayed => self.list_timed_names(zk, JobDirectory::Delayed).await?,
-            JobState::Dead => self.list_timed_names(zk, JobDirectory::Dead).await?,
+        let directory = match state {
+            JobState::Ready | JobState::Running => JobDirectory::Ready,
+            JobState::Delayed => JobDirectory::Delayed,
+            JobState::Dead => JobDirectory::Dead,
+        };
+        let mut names = match state {
+            JobState::Ready => self.list_ready_names(zk, limit).await?,
+            JobState::Running => self.list_queued_names(zk, JobDirectory::Running).await?,
+            JobState::Delayed | JobState::Dead => self.list_timed_names(zk, directory).await?,
         };
         names.truncate(limit);
         let read = move |name: String| async move {
             let node = zk.get(self.job_path(directory, &name)).optional().await?;
-            Result::<_>::Ok(node.map(|node| JobRecord::new(name, &node)))
+            Result::<_>::Ok(node.map(|node| parse_job_record(name, &node)))
         };
-        let records = stream::iter(names).map(read).buffered(CONCURRENT_READS_MAX);
+        let records = stream::iter(names)
+            .map(read)
+            .buffered(CONCURRENT_REQUESTS_MAX);
         let records: Vec<_> = records.try_collect().await?;
         Ok(records.into_iter().flatten().collect())
     }
@@ -183,7 +155,7 @@ impl JobStore {
     /// Lists the first jobs without a claim. With `zk-server`, the reply has only these names and
     /// those of the claimed jobs, and not the whole backlog.
     async fn list_ready_names(&self, zk: &Handle, limit: usize) -> Result<Vec<String>> {
-        let running = BTreeSet::from_iter(self.list_running_names(zk).await?);
+        let running = BTreeSet::from_iter(self.list_queued_names(zk, JobDirectory::Running).await?);
         let count = u32::try_from(running.len().saturating_add(limit)).unwrap_or(u32::MAX);
         let pages = zk
             .child_pages(self.path_of(JobDirectory::Ready))
@@ -195,21 +167,26 @@ impl JobStore {
         Ok(names)
     }
 
-    async fn list_running_names(&self, zk: &Handle) -> Result<Vec<String>> {
-        Ok(sort_ready_names(
-            self.list_names(zk, JobDirectory::Running).await?,
-        ))
-    }
-
-    async fn list_timed_names(
+    /// Lists `ready` or `running`, in the order of the queue.
+    pub(super) async fn list_queued_names(
         &self,
         zk: &Handle,
         directory: JobDirectory,
-    ) -> Result<(JobDirectory, Vec<String>)> {
+    ) -> Result<Vec<String>> {
+        Ok(sort_ready_names(self.list_names(zk, directory).await?))
+    }
+
+    /// Lists `delayed` or `dead`. The earliest job comes first, and all clients have one order.
+    pub(super) async fn list_timed_names(
+        &self,
+        zk: &Handle,
+        directory: JobDirectory,
+    ) -> Result<Vec<String>> {
         let mut names = self.list_names(zk, directory).await?;
         names.retain(|name| parse_job_time(name).is_some());
+        // The list is sorted by name, and this sort is stable.
         names.sort_by_cached_key(|name| parse_job_time(name));
-        Ok((directory, names))
+        Ok(names)
     }
 
     async fn list_names(&self, zk: &Handle, directory: JobDirectory) -> Result<Vec<String>> {
@@ -219,31 +196,6 @@ impl JobStore {
             .await?
             .map(|children| children.names)
             .unwrap_or_default())
-    }
-
-    pub(super) async fn retry_dead(&self, name: &str) -> Result<bool> {
-        let path = self.dead_path(name)?;
-        let zk = self.zk.retrying();
-        let Some(node) = zk.get(&path).optional().await? else {
-            return Ok(false);
-        };
-        zk.ensure(self.path_of(JobDirectory::Ready)).await?;
-        // The server may hide the password hashes in the ACL. A copy without those entries could
-        // lock out the workers, so this call fails instead.
-        let acl = zk.with_acl_of(&path).await?.acl().to_vec();
-        let create = self.create_job(JobTarget::Ready, set_attempts(&node.data, 0, None)?);
-        let delete = zk.delete(path).version(node.stat.version);
-        commit_unless_gone(zk.txn().op(delete).op(create.acl(acl))).await
-    }
-
-    pub(super) async fn delete_dead(&self, name: &str) -> Result<bool> {
-        commit_unless_gone(self.zk.retrying().txn().delete(self.dead_path(name)?)).await
-    }
-
-    fn dead_path(&self, name: &str) -> Result<String> {
-        self.check()?;
-        check_name("name", name)?;
-        Ok(self.job_path(JobDirectory::Dead, name))
     }
 
     /// Updates the gauges of the queue until the client is closed.
@@ -275,13 +227,4 @@ fn sort_ready_names(mut names: Vec<String>) -> Vec<String> {
     names.retain(|name| QueueFormat::Simple.parse(name).is_some());
     names.sort_by_cached_key(|name| QueueFormat::Simple.parse(name));
     names
-}
-
-/// Returns `false` if the znode that the transaction deletes first does not exist.
-async fn commit_unless_gone(txn: zk_client::Txn) -> Result<bool> {
-    match txn.commit_once_without_results().await {
-        Ok(()) => Ok(true),
-        Err(error) if is_missing(&error) && error.txn_index() == Some(0) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
 }

@@ -3,6 +3,7 @@
 use std::ops::Deref;
 use std::time::Duration;
 
+use super::JobId;
 use crate::guard::term::Term;
 
 /// One attempt of a job. It dereferences to the [`Term`] of its claim. Each attempt of a job has a
@@ -19,11 +20,19 @@ use crate::guard::term::Term;
 #[derive(Debug)]
 pub struct Job<T> {
     pub(super) term: Term,
+    pub(super) id: JobId,
     pub(super) args: T,
     pub(super) attempt: u32,
 }
 
 impl<T> Job<T> {
+    /// The id of the job. All its attempts have the same one, so it can serve as an idempotency
+    /// key.
+    #[must_use]
+    pub const fn id(&self) -> JobId {
+        self.id
+    }
+
     /// The arguments with which the job was added.
     #[must_use]
     pub const fn args(&self) -> &T {

@@ -9,21 +9,28 @@
 //! Each arrow is one transaction, and the state of a job is in ZooKeeper. So no worker remembers a
 //! job, and a job that waits for its retry delays no other job. [`JobQueue`] has the guarantees.
 
+pub(crate) mod actions;
 mod claimed_job;
-mod document;
+mod dead_letter_limit;
+pub(crate) mod document;
+mod id;
 mod inspection;
 mod job;
 mod mover;
 mod options;
+mod pause;
+pub(crate) mod record;
 mod renewal;
 mod slowdown;
 mod store;
 mod worker;
 
 pub use document::JobFailure;
-pub use inspection::{JobRecord, JobState, JobStats};
+pub use id::JobId;
+pub use inspection::{JobState, JobStats};
 pub use job::Job;
 pub use options::JobQueueOptions;
+pub use record::JobRecord;
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -37,8 +44,8 @@ use zk_client::{AsHandle, Txn};
 use crate::error::Result;
 use crate::handler::JobError;
 use crate::support::arguments::check_delay;
-use crate::support::attempts::RetryExt;
 use crate::support::clock::wall_clock_now;
+use actions::{JobAction, change_all_jobs};
 use store::{JobStore, JobTarget};
 
 /// A queue of jobs with arguments of the type `T`. Any number of workers run them.
@@ -65,7 +72,8 @@ use store::{JobStore, JobTarget};
 ///
 /// # Guarantees
 /// - **At least once.** A job stays in the queue until a handler has returned `Ok` for it, or until
-///   it is a dead letter. A worker can crash after the work, so the handler must be idempotent.
+///   it is [deleted](Self::delete). A worker can crash after the work, so the handler must be
+///   idempotent.
 /// - **One attempt at a time.** The handler is dropped before another attempt can begin, unless it
 ///   blocks its thread or its process is paused. [`Job`] has a fencing token for these cases.
 /// - **Stored retries.** The attempts, the last error and the time of the next attempt outlast all
@@ -78,11 +86,12 @@ use store::{JobStore, JobTarget};
 ///
 /// # Znodes
 /// ```text
-///  <path>/ready/qn-0000000017       a job; its version is 1 once an attempt has begun
-///  <path>/running/qn-0000000017     the claim of its worker; ephemeral
-///  <path>/delayed/<ms>-<random>     a job that is due at this Unix time
-///  <path>/dead/<ms>-<random>        a job that has died at this Unix time
-///  <path>/done                      its version grows with each finished job
+///  <path>/ready/qn-0000000017          a job; its version is 1 once an attempt has begun
+///  <path>/running/qn-0000000017        the claim of its worker; ephemeral
+///  <path>/delayed/<ms>-<random>-<id>   a job that is due at this Unix time
+///  <path>/dead/<ms>-<random>-<id>      a job that has died at this Unix time
+///  <path>/done                         its version grows with each finished job
+///  <path>/paused                       exists while the queue is paused
 /// ```
 ///
 /// A job is a JSON object. Only `args` is required, so another language adds a job with one
@@ -91,11 +100,19 @@ use store::{JobStore, JobTarget};
 /// of an error.
 ///
 /// ```json
-/// {"args":{"image":17},"attempts":1,"last_error":{"host":"web-3","message":"timed out"}}
+/// {"id":"0b8e6c2a-5d0f-4c57-9a43-7f1e2d3c4b5a","args":{"image":17},"attempts":1,
+///  "last_error":{"host":"web-3","message":"timed out"}}
 /// ```
 ///
+/// Another program can choose a unique UUID as the `id`. Without one, all clients derive the same
+/// id from the job's znode, and the first move stores it in place of any other `id`. For a delayed
+/// or dead job, the id in its name decides.
+///
+/// Numbers arrive unchanged, but JSON has neither NaN nor infinity. Such an `f32` or `f64` is
+/// stored as `null`, so **no worker can decode the job**, or an `Option` arrives as `None`.
+///
 /// Do not edit a job in `ready`. A write raises its version, which the workers take for an attempt
-/// that has crashed. To purge a queue that is in use, delete its jobs and keep the directories.
+/// that has crashed. Use [`purge`](Self::purge) to empty a queue that is in use.
 ///
 /// # Costs and limits
 /// - All jobs stay in the servers' memory, and each worker keeps the names of the delayed ones. Use
@@ -104,19 +121,26 @@ use store::{JobStore, JobTarget};
 ///   which is 512 KiB by default.
 /// - A worker claims and begins its jobs in batches. Finishing a job takes a read and a write.
 /// - An idle worker receives about 350 bytes for each job, and claims it after a random delay of up
-///   to 50 ms. With `zk-server`, workers neither list nor watch a backlog.
+///   to 50 ms. With `zk-server`, a worker neither lists nor watches a backlog, unless it skips a
+///   job that it cannot decode or write.
 /// - A directory has 2³¹ sequence numbers. When `ready` has used half of them, a worker deletes it
 ///   and creates it again with its jobs, in one transaction. The worker waits with this until the
-///   ready jobs fit into half a request.
+///   ready jobs fit into half a request, and do not change for a moment. It logs warnings
+///   meanwhile. After the last number, each put fails until the renewal.
 ///
 /// # ACLs and quotas
 /// A worker needs READ, WRITE, CREATE and DELETE on `path`, and READ and WRITE on the jobs. The
 /// directories get a copy of the ACL of `path`, and a job gets the ACL of its producer's handle.
-/// Once the directories exist, a producer needs only CREATE on `ready` and `delayed`.
+/// Once the directories exist, a producer needs only CREATE on `ready` and `delayed`. With
+/// [`max_jobs`](JobQueueOptions::max_jobs), it also needs READ on them. An operator needs the
+/// rights of a worker, but only DELETE and READ on a directory to delete its jobs.
 ///
 /// Beginning and finishing a job need no bytes of a quota, and the claim is one empty znode. If a
-/// full quota refuses a move, the job waits where it is, and the workers log a warning. Other jobs
-/// still finish, and so make room.
+/// full quota refuses a claim or a move, the job waits where it is, and the workers log a warning.
+/// A job gets no second attempt without a move. So if all jobs have failed, or if no claim fits,
+/// **no job runs until you raise the quota**. Keep [`max_jobs`](JobQueueOptions::max_jobs) well
+/// below the quota, and set [`max_dead_letters`](JobQueueOptions::max_dead_letters). The same holds
+/// for the server's `limits.treeBytes`.
 ///
 /// # Metrics
 /// With the feature `metrics`, each worker exports the numbers of [`stats`](Self::stats) every 15
@@ -172,37 +196,96 @@ impl<T> JobQueue<T> {
         self.store.list_jobs(state, limit).await
     }
 
-    /// Makes the dead letter with this [name](JobRecord::name) ready again, and resets its count of
-    /// failed attempts to zero. The job is added exactly once, regardless of
-    /// [`max_jobs`](JobQueueOptions::max_jobs). Returns `false` if there is no such dead letter,
-    /// for example because another client has retried it.
+    /// Makes the delayed or dead job with this id ready, exactly once and regardless of
+    /// [`max_jobs`](JobQueueOptions::max_jobs). A delayed job keeps its count of failed attempts,
+    /// and a dead letter begins again with attempt 1.
+    ///
+    /// Returns `false` if there is no such job, for example because it is ready, running or done.
+    /// The call lists the names of the delayed and the dead jobs, and reads only this job.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request, or if this client
-    /// [cannot copy](zk_client::Handle::with_acl_of) the job's ACL. After an unknown outcome, it is
-    /// safe to retry the call.
+    /// cannot copy the job's ACL because the servers hide its password hashes.
     ///
     /// # Cancel safety
-    /// If you drop the future, the job is either dead or ready.
-    pub async fn retry_dead(&self, name: &str) -> Result<bool> {
-        self.store.retry_dead(name).await
+    /// If you drop the future, the job is either ready or where it was.
+    pub async fn retry(&self, id: JobId) -> Result<bool> {
+        self.store.change_by_id(JobAction::Retry, id).await
     }
 
-    /// Deletes the dead letter with this [name](JobRecord::name). Returns `false` if there is none.
+    /// [Retries](Self::retry) all dead letters, or all delayed jobs that have a failed attempt. So
+    /// a job that was added for a later time stays. Returns the number of retried jobs.
+    ///
+    /// The call acts on one listing, so it ends even if the jobs fail again at once.
     ///
     /// # Errors
-    /// As [`retry_dead`](Self::retry_dead).
+    /// As [`retry`](Self::retry); some jobs may be ready by then.
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for another state.
     ///
     /// # Cancel safety
-    /// If you drop the future, the dead letter may have been deleted.
-    pub async fn delete_dead(&self, name: &str) -> Result<bool> {
-        self.store.delete_dead(name).await
+    /// If you drop the future, each job is either ready or where it was.
+    pub async fn retry_all(&self, state: JobState) -> Result<usize> {
+        change_all_jobs(self, JobAction::Retry, state, drop).await
+    }
+
+    /// Deletes the delayed or dead job with this id. If this returns `true`, the job never runs
+    /// again. If it returns `false`, there is no such job: it may be ready, running or done. The
+    /// call lists the names of the delayed and the dead jobs, and reads no job.
+    ///
+    /// # Errors
+    /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the job may have been deleted.
+    pub async fn delete(&self, id: JobId) -> Result<bool> {
+        self.store.change_by_id(JobAction::Delete, id).await
+    }
+
+    /// Deletes all ready, all delayed or all dead jobs, and returns their number. It leaves a ready
+    /// job that a worker has claimed, or whose last attempt has crashed without a record.
+    ///
+    /// The call acts on one listing, so jobs that enter the state later stay.
+    ///
+    /// # Errors
+    /// As [`delete`](Self::delete); some jobs may be deleted by then.
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for [`JobState::Running`].
+    ///
+    /// # Cancel safety
+    /// If you drop the future, some of the jobs may have been deleted.
+    pub async fn purge(&self, state: JobState) -> Result<usize> {
+        change_all_jobs(self, JobAction::Delete, state, drop).await
+    }
+
+    /// Pauses the queue for all workers, also for those that start later. The jobs that are
+    /// [running](JobState::Running) when this returns can finish, and no other job begins. Puts
+    /// continue, and delayed jobs still become ready. Does nothing if the queue is paused.
+    ///
+    /// # Errors
+    /// [`Error::Client`](crate::Error::Client) if a server refuses a request. It is safe to retry
+    /// the call.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the queue may be paused.
+    pub async fn pause(&self) -> Result<()> {
+        self.store.pause().await
+    }
+
+    /// Ends a [pause](Self::pause). Does nothing if the queue is not paused.
+    ///
+    /// # Errors
+    /// As [`pause`](Self::pause).
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the pause may have ended.
+    pub async fn resume(&self) -> Result<()> {
+        self.store.resume().await
     }
 }
 
 impl<T: Serialize> JobQueue<T> {
-    /// Adds a job exactly once, even if a reply is lost. With
-    /// [`max_jobs`](JobQueueOptions::max_jobs), this waits until the queue has room.
+    /// Adds a job exactly once, even if a reply is lost, and returns its id. With
+    /// [`max_jobs`](JobQueueOptions::max_jobs), this waits until the queue has room, and logs a
+    /// warning after 10 s. The arguments must [contain no NaN](JobQueue#znodes).
     ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the arguments cannot be encoded, or are too large.
@@ -212,11 +295,13 @@ impl<T: Serialize> JobQueue<T> {
     ///
     /// # Cancel safety
     /// If you drop the future, the job may have been added.
-    pub async fn put(&self, args: &T) -> Result<()> {
-        self.put_all([args]).await
+    pub async fn put(&self, args: &T) -> Result<JobId> {
+        let job = self.store.encode_job(args)?;
+        self.store.put(JobTarget::Ready, job).await
     }
 
     /// Adds several jobs in one transaction: all of them exactly once and in order, or none.
+    /// Returns their ids in the same order.
     ///
     /// # Errors
     /// As [`put`](Self::put). The kind is [`RequestTooLong`](zk_client::ErrorKind::RequestTooLong)
@@ -226,32 +311,31 @@ impl<T: Serialize> JobQueue<T> {
     ///
     /// # Cancel safety
     /// If you drop the future, all jobs may have been added.
-    pub async fn put_all<'a>(&self, jobs: impl IntoIterator<Item = &'a T>) -> Result<()>
+    pub async fn put_all<'a>(&self, jobs: impl IntoIterator<Item = &'a T>) -> Result<Vec<JobId>>
     where
         T: 'a,
     {
-        let documents = self.store.encode_jobs(jobs)?;
-        self.store.put(JobTarget::Ready, documents).await
+        let jobs = self.store.encode_jobs(jobs)?;
+        self.store.put_all(JobTarget::Ready, jobs).await
     }
 
-    /// Adds a job that becomes ready after `delay`. Reading the ensemble's clock costs one more
-    /// write.
+    /// Adds a job that becomes ready after `delay`, and returns its id. Reading the ensemble's
+    /// clock costs one more write, to a [marker](zk_client::ClientConfig::marker_directory). If the
+    /// ACLs allow none, the delay begins at the time of this host's clock.
     ///
     /// # Errors
     /// As [`put_at`](Self::put_at).
     ///
     /// # Cancel safety
     /// As [`put`](Self::put).
-    pub async fn put_after(&self, delay: Duration, args: &T) -> Result<()> {
+    pub async fn put_after(&self, delay: Duration, args: &T) -> Result<JobId> {
         check_delay(delay)?;
-        let documents = self.store.encode_jobs([args])?;
-        let now = store::read_clock(&self.store.zk.retrying()).await?;
-        self.store
-            .put(JobTarget::Delayed(now + delay), documents)
-            .await
+        let job = self.store.encode_job(args)?;
+        let now = self.store.read_producer_clock().await?;
+        self.store.put(JobTarget::Delayed(now + delay), job).await
     }
 
-    /// Adds a job that becomes ready when the ensemble's clock reaches `time`.
+    /// Adds a job that becomes ready when the ensemble's clock reaches `time`, and returns its id.
     ///
     /// # Errors
     /// As [`put`](Self::put), or [`Error::InvalidArgument`](crate::Error::InvalidArgument) if the
@@ -259,20 +343,20 @@ impl<T: Serialize> JobQueue<T> {
     ///
     /// # Cancel safety
     /// As [`put`](Self::put).
-    pub async fn put_at(&self, time: SystemTime, args: &T) -> Result<()> {
+    pub async fn put_at(&self, time: SystemTime, args: &T) -> Result<JobId> {
         check_delay(time.duration_since(wall_clock_now()).unwrap_or_default())?;
-        let documents = self.store.encode_jobs([args])?;
-        self.store.put(JobTarget::Delayed(time), documents).await
+        let job = self.store.encode_job(args)?;
+        self.store.put(JobTarget::Delayed(time), job).await
     }
 
-    /// Returns `txn` with further operations that add the jobs. The jobs are added if and only if
-    /// the transaction is applied. This call only creates the directory `ready`, and waits for
-    /// [room](JobQueueOptions::max_jobs).
+    /// Returns `txn` with further operations that add the jobs, and the ids of the jobs. The jobs
+    /// are added if and only if the transaction is applied. This call only creates the directory
+    /// `ready`, and waits for [room](JobQueueOptions::max_jobs).
     ///
     /// ```
     /// # use {zk_client::Client, zk_recipes::{cron::CronRun, *}};
     /// async fn add_reports(zk: &Client, jobs: &JobQueue<u64>, run: CronRun) -> Result<()> {
-    ///     let txn = jobs.put_in_txn(zk.txn(), &[17, 18]).await?;
+    ///     let (txn, _ids) = jobs.put_in_txn(zk.txn(), &[17, 18]).await?;
     ///     // The run is complete exactly if its jobs are in the queue.
     ///     run.complete(txn).await?;
     ///     Ok(())
@@ -288,19 +372,19 @@ impl<T: Serialize> JobQueue<T> {
         &self,
         txn: Txn,
         jobs: impl IntoIterator<Item = &'a T>,
-    ) -> Result<Txn>
+    ) -> Result<(Txn, Vec<JobId>)>
     where
         T: 'a,
     {
-        let documents = self.store.encode_jobs(jobs)?;
-        self.store.put_in_txn(txn, documents).await
+        let jobs = self.store.encode_jobs(jobs)?;
+        self.store.put_in_txn(txn, jobs).await
     }
 }
 
 impl<T: DeserializeOwned> JobQueue<T> {
     /// Runs `handler` for the jobs, until the future `shutdown` completes. Each attempt is a task
-    /// with the tracing span `job`, and at most [`concurrency`](JobQueueOptions::concurrency) of
-    /// them run at a time.
+    /// with the tracing span `job`, which has the job's `id`. At most
+    /// [`concurrency`](JobQueueOptions::concurrency) attempts run at a time.
     ///
     /// | The attempt | The job |
     /// |---|---|

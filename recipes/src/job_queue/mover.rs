@@ -15,7 +15,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 use zk_client::{Acl, ErrorKind, Handle, Node, Outcome};
 
-use super::store::{JobStore, JobTarget, read_clock};
+use super::document::JobUpdate;
+use super::record::id_of_timed_job;
+use super::store::{BATCH_JOBS_MAX, JobStore, JobTarget, explain_full_quota, read_clock};
 use crate::error::Result;
 use crate::layout::{JobDirectory, parse_job_time};
 use crate::queue::state::{count_children, is_missing};
@@ -27,15 +29,12 @@ use crate::support::environment::{acl_poll_interval, rng};
 /// The longest random delay before a move. It is much longer than a move in a local network.
 const MOVE_DELAY_MAX: Duration = Duration::from_millis(100);
 
-/// The most jobs that a worker reads for one move.
-const MOVE_JOBS_MAX: usize = 100;
-
 /// Runs until the client is closed.
 pub(super) async fn move_due_jobs(store: &JobStore) -> Result<Infallible> {
     let mut backoff = TaskBackoff::new(&store.zk, &store.path_of(JobDirectory::Delayed));
     loop {
         let Err(error) = watch_and_move(store).await;
-        backoff.wait_after(error).await?;
+        backoff.wait_after(explain_full_quota(error)).await?;
     }
 }
 
@@ -161,13 +160,16 @@ impl JobMover<'_> {
         self.delayed.refresh_names().await?;
         let due = self.movable_jobs().take_while(|(due, _)| *due <= time);
         let names: Vec<_> = due
-            .take(MOVE_JOBS_MAX)
+            .take(BATCH_JOBS_MAX)
             .map(|(_, name)| name.clone())
             .collect();
-        let is_full = names.len() == MOVE_JOBS_MAX;
+        let is_full = names.len() == BATCH_JOBS_MAX;
 
         let jobs = self.read_jobs(names).await?;
-        for batch in self.store.split_into_batches(jobs, |job| &job.node.data) {
+        for batch in self
+            .store
+            .split_into_batches(jobs, |job| job.node.data.len())
+        {
             if self.move_batch(&batch).await? == MoveProgress::Idle {
                 return Ok(MoveProgress::Idle);
             }
@@ -190,7 +192,8 @@ impl JobMover<'_> {
                     self.delayed.remove(name);
                 }
                 Err(error) if error.kind() == ErrorKind::NoAuth => {
-                    warn!(%error, "cannot read a delayed job; leaving it to other workers");
+                    let id = id_of_timed_job(&name);
+                    warn!(%id, %error, "cannot read a delayed job; leaving it to other workers");
                     self.skipped.insert(name);
                 }
                 Err(error) => return Err(error.into()),
@@ -218,7 +221,7 @@ impl JobMover<'_> {
                 if error.kind() != Some(&ErrorKind::QuotaExceeded) {
                     self.skipped.extend(job.iter().map(|job| job.name.clone()));
                 }
-                self.backoff.wait_after(error).await?;
+                self.backoff.wait_after(explain_full_quota(error)).await?;
                 break;
             }
         }
@@ -230,7 +233,9 @@ impl JobMover<'_> {
         let mut txn = zk.txn();
         for DueJob { name, node, acl } in jobs {
             let delete = zk.delete(store.job_path(JobDirectory::Delayed, name));
-            let create = store.create_job(JobTarget::Ready, node.data.clone());
+            let id = id_of_timed_job(name);
+            let data = JobUpdate::new(id).apply_to(&node.data)?;
+            let create = store.create_job(JobTarget::Ready, id, data);
             txn = txn
                 .op(delete.version(node.stat.version))
                 .op(create.acl(acl.clone()));

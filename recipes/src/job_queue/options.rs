@@ -33,6 +33,10 @@ options! {
         /// can exceed it if producers count the jobs at the same time, or while a job changes its
         /// state. Default: no limit.
         max_jobs(u32): Option<u32> = None;
+        /// Sets how many dead letters the queue keeps. When there are a tenth more, a worker
+        /// deletes the oldest ones down to this number, and logs their ids. The queue can have more
+        /// while jobs die faster than that. Default: no limit, so no job is ever deleted.
+        max_dead_letters(u32): Option<u32> = None;
         /// Sets how long running jobs may continue after a shutdown has begun. Default: `10s`.
         shutdown_grace(Duration): Duration = SHUTDOWN_GRACE_DEFAULT, as "humantime_serde";
     }
@@ -44,6 +48,7 @@ impl JobQueueOptions {
             ("concurrency", self.concurrency == 0),
             ("max_attempts", self.max_attempts == 0),
             ("max_jobs", self.max_jobs == Some(0)),
+            ("max_dead_letters", self.max_dead_letters == Some(0)),
         ];
         if let Some((name, _)) = counts.into_iter().find(|(_, is_zero)| *is_zero) {
             return Err(invalid_argument(name, 0, "more than zero"));

@@ -6,6 +6,7 @@
 //! them, and the next attempt follows soon.
 
 use std::convert::Infallible;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use futures::future::{try_join, try_join_all};
 use tokio::time::sleep;
@@ -13,6 +14,8 @@ use tracing::{info, warn};
 use zk_client::__private::has_hidden_hash;
 use zk_client::{Acl, Children, ErrorKind, Handle, Node, Stat, Txn};
 
+use super::document::{JobDocument, JobUpdate};
+use super::record::id_of_ready_job;
 use super::store::{JobStore, JobTarget};
 use crate::error::{Error, Result, is_write_conflict};
 use crate::layout::{JobDirectory, QueueFormat};
@@ -24,6 +27,10 @@ const RENEWAL_CREATES: u32 = 1 << 30;
 
 /// With more jobs, a worker does not read them to find out whether they fit into a transaction.
 const RENEWED_JOBS_MAX: i32 = 1000;
+
+/// A worker warns each time that it has lost this many races. With the default backoff, that takes
+/// 20 to 45 s.
+const RACES_PER_WARNING: u32 = 12;
 
 /// Runs until the client is closed.
 pub(super) async fn renew_when_due(store: &JobStore) -> Result<Infallible> {
@@ -39,9 +46,16 @@ pub(super) async fn renew_when_due(store: &JobStore) -> Result<Infallible> {
 }
 
 async fn renew_if_due(store: &JobStore, zk: &Handle, path: &str) -> Result<()> {
+    let lost_races = AtomicU32::new(0);
     let attempt = || async {
         match try_renew(store, zk, path).await {
-            Err(Error::Client(error)) if is_race(&error) => Ok(Attempt::Conflict),
+            Err(Error::Client(error)) if is_race(&error) => {
+                let attempts = lost_races.fetch_add(1, Relaxed) + 1;
+                if attempts.is_multiple_of(RACES_PER_WARNING) {
+                    warn!(path, attempts, "{RUNNING_OUT}, and {TOO_BUSY}");
+                }
+                Ok(Attempt::Conflict)
+            }
             result => result.map(Attempt::Done),
         }
     };
@@ -78,8 +92,10 @@ async fn try_renew(store: &JobStore, zk: &Handle, path: &str) -> Result<()> {
     }
     txn = txn.op(zk.delete(path).version(directory.stat.version));
     txn = txn.op(zk.create(path, directory.data).acl(acl));
-    let add_job = |txn, job: ReadyJob| job.add_create(txn, store);
-    jobs.into_iter().fold(txn, add_job).await?;
+    for job in jobs {
+        txn = job.add_create(txn, store)?;
+    }
+    txn.await?;
     info!(
         path,
         creates, "renewed the directory, so that its sequence numbers begin again"
@@ -88,6 +104,8 @@ async fn try_renew(store: &JobStore, zk: &Handle, path: &str) -> Result<()> {
 }
 
 const RUNNING_OUT: &str = "the directory has used more than half of its sequence numbers";
+const TOO_BUSY: &str = "its jobs change too fast to renew it; pause the queue and stop its \
+                        producers for a minute";
 
 /// A client's `cversion` counts creates and deletes, and wraps.
 const fn count_creates(stat: &Stat) -> u32 {
@@ -136,7 +154,7 @@ async fn read_few_jobs(
     }
     names.sort_by_cached_key(|name| QueueFormat::Simple.parse(name));
     let jobs = try_join_all(names.iter().map(|name| ReadyJob::read(store, zk, name))).await?;
-    let mut batches = store.split_into_batches(jobs, |job| &job.node.data);
+    let mut batches = store.split_into_batches(jobs, |job| job.node.data.len());
     if batches.len() > 1 {
         warn_of_backlog();
         return Ok(None);
@@ -146,10 +164,10 @@ async fn read_few_jobs(
 
 /// A child of `ready`.
 struct ReadyJob {
+    name: String,
     path: String,
     node: Node,
     acl: Vec<Acl>,
-    is_job: bool,
 }
 
 impl ReadyJob {
@@ -157,29 +175,30 @@ impl ReadyJob {
         let path = store.job_path(JobDirectory::Ready, name);
         let (node, acl) =
             try_join(zk.get(&path).into_future(), zk.read_acl_for_move(&path)).await?;
-        let is_job = QueueFormat::Simple.parse(name).is_some();
         Ok(Self {
+            name: name.to_owned(),
             path,
             node,
             acl,
-            is_job,
         })
     }
 
     /// A job that has begun keeps its name and the version 1, so that its worker can record the
     /// result. The other jobs get new numbers, so that they stay ahead of later ones.
-    fn add_create(self, txn: Txn, store: &JobStore) -> Txn {
+    fn add_create(self, txn: Txn, store: &JobStore) -> Result<Txn> {
         let Self {
+            name,
             path,
             node,
             acl,
-            is_job,
         } = self;
+        let id = id_of_ready_job(&name, &node, JobDocument::parse(&node.data).ok().as_ref());
+        let data = JobUpdate::new(id).apply_to(&node.data)?;
+        let is_job = QueueFormat::Simple.parse(&name).is_some();
         if is_job && node.stat.version == 0 {
-            return txn.op(store.create_job(JobTarget::Ready, node.data).acl(acl));
+            return Ok(txn.op(store.create_job(JobTarget::Ready, id, data).acl(acl)));
         }
-        txn.op(store.zk.create(&path, "").acl(acl))
-            .set(path, node.data)
+        Ok(txn.op(store.zk.create(&path, "").acl(acl)).set(path, data))
     }
 }
 

@@ -11,20 +11,24 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use rand::RngExt;
 use serde::Serialize;
+use tokio::sync::Notify;
 use zk_client::__private::AclRule;
 use zk_client::ops::Create;
-use zk_client::{CodecError, Handle, Txn};
+use zk_client::{CodecError, ErrorKind, Handle, Txn};
 
-use super::JobQueueOptions;
 use super::document::encode_new_job;
-use crate::error::Result;
+use super::{JobId, JobQueueOptions};
+use crate::error::{Error, Result};
 use crate::layout::{JobDirectory, QueueFormat, READY_JOB_PREFIX, child_path, timed_job_name};
 use crate::queue::QueueOptions;
 use crate::queue::state::QueueState;
 use crate::support::arguments::check_path;
 use crate::support::attempts::RetryExt;
-use crate::support::clock::{from_unix_ms, to_unix_ms};
+use crate::support::clock::{from_unix_ms, to_unix_ms, wall_clock_now};
 use crate::support::environment::rng;
+
+/// The most jobs that a client moves or deletes in one transaction.
+pub(super) const BATCH_JOBS_MAX: usize = 100;
 
 /// The state that a job queue shares with its clones and its workers.
 #[derive(Debug)]
@@ -33,6 +37,14 @@ pub(super) struct JobStore {
     pub(super) path: String,
     pub(super) options: JobQueueOptions,
     pub(super) ready: Arc<QueueState>,
+    /// Wakes the task that limits the dead letters.
+    pub(super) job_has_died: Notify,
+}
+
+/// A job that a producer has encoded.
+pub(super) struct NewJob {
+    id: JobId,
+    document: Bytes,
 }
 
 /// The state that a new or a moved job enters.
@@ -67,6 +79,7 @@ impl JobStore {
             path,
             options,
             ready: Arc::new(ready),
+            job_has_died: Notify::new(),
         }
     }
 
@@ -90,7 +103,7 @@ impl JobStore {
     }
 
     /// Prepares the create of a job, under a name that no job has had.
-    pub(super) fn create_job(&self, target: JobTarget, data: Bytes) -> Create {
+    pub(super) fn create_job(&self, target: JobTarget, id: JobId, data: Bytes) -> Create {
         let (directory, time) = match target {
             JobTarget::Ready => {
                 let prefix = self.job_path(JobDirectory::Ready, READY_JOB_PREFIX);
@@ -99,7 +112,7 @@ impl JobStore {
             JobTarget::Delayed(time) => (JobDirectory::Delayed, time),
             JobTarget::Dead(time) => (JobDirectory::Dead, time),
         };
-        let name = timed_job_name(to_unix_ms(time), rng().random());
+        let name = timed_job_name(to_unix_ms(time), rng().random(), id);
         self.zk.create(self.job_path(directory, &name), data)
     }
 
@@ -109,11 +122,11 @@ impl JobStore {
         self.zk.max_request_bytes().div_ceil(2)
     }
 
-    /// Divides jobs into batches that each fit into one transaction. `data_of` returns their data.
+    /// Divides jobs into batches that each fit into one transaction. `bytes_of` measures a job.
     pub(super) fn split_into_batches<J>(
         &self,
         jobs: Vec<J>,
-        data_of: fn(&J) -> &Bytes,
+        bytes_of: fn(&J) -> usize,
     ) -> Vec<Vec<J>> {
         // The names, the encoding and a usual ACL of two operations.
         const OVERHEAD_BYTES: usize = 512;
@@ -121,7 +134,7 @@ impl JobStore {
         let mut batches: Vec<Vec<J>> = Vec::new();
         let mut batch_bytes = 0;
         for job in jobs {
-            let bytes = data_of(&job).len() + overhead_bytes;
+            let bytes = bytes_of(&job) + overhead_bytes;
             batch_bytes += bytes;
             match batches.last_mut() {
                 Some(batch) if batch_bytes <= self.job_bytes_max() => batch.push(job),
@@ -137,50 +150,85 @@ impl JobStore {
 
 /// How a producer adds jobs.
 impl JobStore {
-    /// Returns the documents of new jobs. Refuses a job that a worker could not move.
+    /// Gives the job an id. Refuses a job that a worker could not move.
+    pub(super) fn encode_job(&self, args: impl Serialize) -> Result<NewJob> {
+        let id = JobId::random();
+        let document = encode_new_job(id, &args)?;
+        if document.len() > self.job_bytes_max() {
+            let message = format!(
+                "the job has {} bytes, expected at most {}; store large data elsewhere, and pass \
+                 its key",
+                document.len(),
+                self.job_bytes_max()
+            );
+            return Err(CodecError::new(message).into());
+        }
+        Ok(NewJob { id, document })
+    }
+
     pub(super) fn encode_jobs(
         &self,
         jobs: impl IntoIterator<Item: Serialize>,
-    ) -> Result<Vec<Bytes>> {
+    ) -> Result<Vec<NewJob>> {
+        jobs.into_iter().map(|args| self.encode_job(args)).collect()
+    }
+
+    pub(super) async fn put(&self, target: JobTarget, job: NewJob) -> Result<JobId> {
+        let id = job.id;
+        self.put_all(target, vec![job]).await?;
+        Ok(id)
+    }
+
+    pub(super) async fn put_all(&self, target: JobTarget, jobs: Vec<NewJob>) -> Result<Vec<JobId>> {
         self.check()?;
-        let mut documents = Vec::new();
-        for args in jobs {
-            let document = encode_new_job(&args)?;
-            if document.len() > self.job_bytes_max() {
-                let message = format!(
-                    "the job has {} bytes, expected at most {}; store large data elsewhere, and \
-                     pass its key",
-                    document.len(),
-                    self.job_bytes_max()
-                );
-                return Err(CodecError::new(message).into());
-            }
-            documents.push(document);
-        }
-        Ok(documents)
+        let (txn, ids) = self.add_creates(self.zk.retrying().txn(), target, jobs);
+        self.ready.commit_when_items_fit(txn, ids.len()).await?;
+        Ok(ids)
     }
 
-    pub(super) async fn put(&self, target: JobTarget, documents: Vec<Bytes>) -> Result<()> {
-        let count = documents.len();
-        let txn = self.add_creates(self.zk.retrying().txn(), target, documents);
-        self.ready.commit_when_items_fit(txn, count).await
-    }
-
-    pub(super) async fn put_in_txn(&self, txn: Txn, documents: Vec<Bytes>) -> Result<Txn> {
+    pub(super) async fn put_in_txn(
+        &self,
+        txn: Txn,
+        jobs: Vec<NewJob>,
+    ) -> Result<(Txn, Vec<JobId>)> {
+        self.check()?;
         let zk = self.zk.retrying();
         zk.ensure(self.path_of(JobDirectory::Ready)).await?;
         // An empty transaction sends no request, so this only waits.
         self.ready
-            .commit_when_items_fit(zk.txn(), documents.len())
+            .commit_when_items_fit(zk.txn(), jobs.len())
             .await?;
-        Ok(self.add_creates(txn, JobTarget::Ready, documents))
+        Ok(self.add_creates(txn, JobTarget::Ready, jobs))
     }
 
-    fn add_creates(&self, txn: Txn, target: JobTarget, documents: Vec<Bytes>) -> Txn {
-        let creates = documents
+    fn add_creates(&self, txn: Txn, target: JobTarget, jobs: Vec<NewJob>) -> (Txn, Vec<JobId>) {
+        let ids = jobs.iter().map(|job| job.id).collect();
+        let creates = jobs
             .into_iter()
-            .map(|data| self.create_job(target, data));
-        creates.fold(txn, Txn::op)
+            .map(|job| self.create_job(target, job.id, job.document));
+        (creates.fold(txn, Txn::op), ids)
+    }
+
+    /// Reads the ensemble's clock, or that of this host if the ACLs allow this client no marker.
+    pub(super) async fn read_producer_clock(&self) -> Result<SystemTime> {
+        self.check()?;
+        match read_clock(&self.zk.retrying()).await {
+            Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => Ok(wall_clock_now()),
+            result => result,
+        }
+    }
+}
+
+/// Adds the remedy to the error of a worker that a full quota has stopped. The worker cannot make
+/// room itself, because a second attempt under the same name would defeat the fence.
+pub(super) fn explain_full_quota(error: Error) -> Error {
+    const REMEDY: &str = "the jobs wait until there is room, so raise the quota or \
+                          limits.treeBytes, and keep max_jobs well below it";
+    match error {
+        Error::Client(cause) if cause.kind() == ErrorKind::QuotaExceeded => {
+            cause.with_hint(REMEDY).into()
+        }
+        error => error,
     }
 }
 

@@ -13,18 +13,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{join_all, try_join3};
+use futures::future::{join_all, try_join4};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
-use tracing::{Instrument, debug, info_span};
+use tracing::{Instrument, debug, error_span};
 use zk_client::{CodecError, Outcome};
 
 use super::claimed_job::ClaimedJob;
 use super::document::JobDocument;
+use super::pause::PauseWatch;
 use super::slowdown::LastSuccess;
-use super::store::JobStore;
-use super::{Job, mover, renewal};
+use super::store::{JobStore, explain_full_quota};
+use super::{Job, dead_letter_limit, mover, renewal};
 use crate::error::{Error, Result};
 use crate::handler::metrics::record_attempt;
 use crate::handler::{
@@ -33,6 +34,7 @@ use crate::handler::{
 use crate::layout::JobDirectory;
 use crate::queue::claim_source::{ClaimSource, ClaimedNode};
 use crate::queue::consumer::Consumer;
+use crate::queue::state::is_missing;
 use crate::support::attempts::{RetryExt, TaskBackoff};
 use crate::support::clock::now;
 use crate::support::task::on_task_failure;
@@ -51,9 +53,10 @@ where
 {
     store.check()?;
     let shutdown = Shutdown::new(store.options.shutdown_grace);
-    let maintenance = try_join3(
+    let maintenance = try_join4(
         mover::move_due_jobs(store),
         renewal::renew_when_due(store),
+        dead_letter_limit::limit_dead_letters(store),
         store.export_stats(),
     );
     let maintenance = shutdown.token.run_until_cancelled(maintenance.boxed());
@@ -107,6 +110,7 @@ struct Worker {
     store: Arc<JobStore>,
     shutdown: Shutdown,
     consumer: Consumer<ClaimSource<ClaimedNode>>,
+    pause: PauseWatch,
     slots: JoinSet<()>,
     last_success: Arc<LastSuccess>,
 }
@@ -117,13 +121,14 @@ impl Worker {
         let zk = store.zk.until_answered();
         let prepare = || async {
             store.create_directories(&zk).await?;
-            Ok(zk.set(store.path_of(JobDirectory::Done), "").await?)
+            let done = zk.set(store.path_of(JobDirectory::Done), "").await?;
+            Ok((done, PauseWatch::start(store).await?))
         };
         let mut backoff = TaskBackoff::new(&zk, &store.path);
-        let done = loop {
+        let (done, pause) = loop {
             match prepare().await {
-                Ok(done) => break done,
-                Err(error) => backoff.wait_after(error).await?,
+                Ok(prepared) => break prepared,
+                Err(error) => backoff.wait_after(explain_full_quota(error)).await?,
             }
         };
         let source = ClaimSource {
@@ -135,6 +140,7 @@ impl Worker {
             store: Arc::clone(store),
             shutdown: shutdown.clone(),
             consumer: Consumer::new(&store.ready, source),
+            pause,
             slots: JoinSet::new(),
             last_success: Arc::new(LastSuccess::new(&done)),
         })
@@ -151,12 +157,30 @@ impl Worker {
                 ended.map_err(on_task_failure)?;
             }
             match self
-                .consumer
-                .next_batch(concurrency - self.slots.len())
+                .claim_unless_paused(concurrency - self.slots.len())
                 .await
             {
                 Ok(claimed) => return Ok(claimed),
-                Err(error) => self.consumer.back_off_after(error).await?,
+                Err(error) => {
+                    self.consumer
+                        .back_off_after(explain_full_quota(error))
+                        .await?
+                }
+            }
+        }
+    }
+
+    /// Waits while the queue is paused. Releases the claims that were on their way at its pause.
+    async fn claim_unless_paused(&mut self, count: usize) -> Result<Vec<ClaimedNode>> {
+        loop {
+            self.pause.wait_for_resume().await?;
+            let claimed = tokio::select! {
+                biased;
+                paused = self.pause.wait_for_pause() => paused.map(|()| Vec::new())?,
+                claimed = self.consumer.next_batch(count) => claimed?,
+            };
+            if !self.pause.read_is_paused().await? {
+                return Ok(claimed);
             }
         }
     }
@@ -166,8 +190,7 @@ impl Worker {
     fn decode_job<T: DeserializeOwned>(&mut self, claimed: ClaimedNode) -> Option<(ClaimedJob, T)> {
         let data = claimed.node.data.clone();
         let document = JobDocument::parse(&data);
-        let failures = document.as_ref().map_or(0, |document| document.attempts);
-        let job = ClaimedJob::new(&self.store, claimed, failures);
+        let job = ClaimedJob::new(&self.store, claimed, document.as_ref().ok());
         if job.has_begun() {
             self.spawn_slot(record_crash(job, Arc::clone(&self.store)));
             return None;
@@ -186,10 +209,13 @@ impl Worker {
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
         let attempt = job.failures.saturating_add(1);
-        let span = info_span!(
+        let id = job.id;
+        // At this level, the span adds the id to a warning even if the log has only warnings.
+        let span = error_span!(
             target: "zk_recipes", "job",
-            zk.path = job.path(), zk.token = %job.term().token(), attempt,
+            zk.path = job.path(), zk.token = %job.term().token(), %id, attempt,
         );
+        job.term().set_span(span.clone());
         if let Some(timeout) = self.store.options.timeout {
             job.term().set_time_limit(now() + timeout);
         }
@@ -197,6 +223,7 @@ impl Worker {
         let call = || {
             handler(Job {
                 term,
+                id,
                 args,
                 attempt,
             })
@@ -237,7 +264,7 @@ fn decode_args<T: DeserializeOwned>(document: &JobDocument<'_>) -> Result<T, Cod
 
 /// Marks the jobs as begun. Returns those for which this has succeeded, and releases the others.
 async fn begin_jobs<T>(store: &JobStore, jobs: Vec<(ClaimedJob, T)>) -> Vec<(ClaimedJob, T)> {
-    let batches = store.split_into_batches(jobs, |(job, _)| job.data());
+    let batches = store.split_into_batches(jobs, |(job, _)| job.data().len());
     let begun = join_all(batches.into_iter().map(begin_batch)).await;
     begun.into_iter().flatten().collect()
 }
@@ -257,8 +284,13 @@ async fn begin_batch<T>(mut batch: Vec<(ClaimedJob, T)>) -> Vec<(ClaimedJob, T)>
             Some(index) if index < batch.len() => index..index + 1,
             _ => 0..batch.len(),
         };
+        let is_purged = matches!(&error, Error::Client(cause) if is_missing(cause));
         for (job, _) in batch.drain(refused) {
-            job.on_write_error(&error, NOT_BEGUN);
+            if is_purged {
+                debug!(path = job.path(), id = %job.id, "the job was deleted after its claim");
+            } else {
+                job.on_write_error(&error, NOT_BEGUN);
+            }
         }
     }
 }

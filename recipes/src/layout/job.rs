@@ -1,14 +1,19 @@
 //! The names in a job queue.
 //!
 //! ```text
-//!  ready/qn-0000000017                       as in ZooKeeper's DistributedQueue
-//!  delayed/1767225600000-00c0ffee00c0ffee    ms since the Unix epoch, and 64 random bits
+//!  ready/qn-0000000017                            as in ZooKeeper's DistributedQueue
+//!  delayed/1767225600000-00c0ffee00c0ffee-<id>    ms since the Unix epoch, 64 random bits, the id
 //! ```
+
+use std::fmt::Display;
+
+/// A job queue is paused while its znode has a child with this name.
+pub const JOB_QUEUE_PAUSE: &str = "paused";
 
 /// The name of a ready job before its sequence number.
 pub(crate) const READY_JOB_PREFIX: &str = "qn-";
 
-/// The children of a job queue's znode.
+/// The directories below a job queue's znode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum JobDirectory {
     /// The jobs that can run, or that are running.
@@ -46,13 +51,20 @@ impl JobDirectory {
     }
 }
 
-/// The name of a delayed or dead job.
-pub(crate) fn timed_job_name(time_ms: u64, random: u64) -> String {
-    format!("{time_ms:013}-{random:016x}")
+/// The name of a delayed or dead job. The random bits keep a name from repeating if a job gets the
+/// same time twice, so a late move cannot delete the job's next znode.
+pub(crate) fn timed_job_name(time_ms: u64, random: u64, id: impl Display) -> String {
+    format!("{time_ms:013}-{random:016x}-{id}")
 }
 
-/// The time in the name of a delayed or dead job. `None` for a foreign name.
-pub(crate) fn parse_job_time(name: &str) -> Option<u64> {
+/// The part of the name of a delayed or dead job in which the id belongs.
+pub(crate) fn parse_job_id_text(name: &str) -> Option<&str> {
+    name.splitn(3, '-').nth(2)
+}
+
+/// The time in the name of a delayed or dead job, in ms since 1970. `None` for a foreign name.
+#[must_use]
+pub fn parse_job_time(name: &str) -> Option<u64> {
     let (time_ms, _) = name.split_once('-')?;
     // The limit of 14 digits keeps the time within the range of each platform's clock.
     time_ms.parse().ok().filter(|_| time_ms.len() <= 14)

@@ -15,8 +15,8 @@ pub use contender::{Access, Contender, ContenderQueue, Family, Layout, LockKind,
 pub(crate) use instance::is_same_registration;
 pub use instance::{ServiceInstance, ServiceType, UriPart, UriSpec};
 pub use item::{ItemKey, QueueFormat, Rank};
-pub use job::JobDirectory;
-pub(crate) use job::{READY_JOB_PREFIX, parse_job_time, timed_job_name};
+pub use job::{JOB_QUEUE_PAUSE, JobDirectory, parse_job_time};
+pub(crate) use job::{READY_JOB_PREFIX, parse_job_id_text, timed_job_name};
 pub use name::{escape_name, unescape_name};
 
 /// Precedes the label of a client that waits for several permits of a semaphore.

@@ -24,6 +24,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::SelectAll;
 use tracing::{Instrument, Span, debug_span, warn};
 use zk_client::__private::PageNames;
 use zk_client::ops::{Create, CreateOwned, Pending};
@@ -320,14 +322,17 @@ pub(crate) async fn wait_for_removal(zk: &Handle, path: &str) -> Result<()> {
     Ok(())
 }
 
-/// Waits until `is_met` returns `true`. Calls it again after each change of the directory's
-/// children.
+/// Waits until `is_met` returns `true`. Calls it again after each change of the children of
+/// these directories.
 pub(crate) async fn wait_for_children<F: Future<Output = Result<bool>>>(
     zk: &Handle,
-    directory: &str,
+    directories: &[String],
     is_met: impl Fn() -> F,
 ) -> Result<()> {
-    let mut changes = zk.until_answered().watch(directory).children().await?;
+    let mut changes = SelectAll::new();
+    for directory in directories {
+        changes.push(zk.until_answered().watch(directory).children().await?);
+    }
     while !is_met().await? {
         if let Some(event) = wait_for_event(changes.next()).await {
             event.ok_or(Error::Stopped)??;

@@ -4,11 +4,12 @@
 //! block the others. Afterwards the item comes in a batch of its own, and takes turns with fresh
 //! items.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use zk_client::{SessionId, Zxid};
 
 use super::state::QueueState;
 use super::watched_children::ItemKeyAndName;
@@ -23,50 +24,77 @@ const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// The items that the local consumers have failed on, or could not read.
 #[derive(Debug, Default)]
 pub(super) struct FailedItems {
-    backoffs: BTreeMap<ItemKeyAndName, ItemBackoff>,
+    /// The number of each item's last failure.
+    numbers: BTreeMap<ItemKeyAndName, u64>,
+    /// The last failure of each item, by its number. So a consumer reads only the new failures.
+    failures: BTreeMap<u64, ItemFailure>,
+    next_number: u64,
     /// Whether a fresh item goes next. Otherwise, slow failures could take all of a consumer's
     /// time.
-    is_fresh_next: bool,
+    pub(super) is_fresh_next: bool,
 }
 
-#[derive(Debug)]
-struct ItemBackoff {
-    failures: u32,
-    end: Instant,
+/// The last failure of an item.
+#[derive(Debug, Clone)]
+pub(super) struct ItemFailure {
+    pub(super) item: ItemKeyAndName,
+    pub(super) backoff_end: Instant,
+    /// Only a long backoff has it. A short one does little harm to a new item with the same name.
+    origin: Option<ItemOrigin>,
+    /// How often the item has failed.
+    count: u32,
+}
+
+/// The czxid of a znode, and the session that has read it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ItemOrigin {
+    pub(crate) session: SessionId,
+    pub(crate) czxid: Zxid,
+}
+
+impl ItemFailure {
+    /// Whether the item's name may belong to a new item in this directory. The sequence numbers
+    /// repeat in a new directory, and after a restore from a backup, which ends all sessions.
+    pub(super) fn is_older_than(&self, directory: ItemOrigin) -> bool {
+        self.origin
+            .is_some_and(|item| item.session != directory.session || item.czxid < directory.czxid)
+    }
 }
 
 impl FailedItems {
     pub(super) fn is_empty(&self) -> bool {
-        self.backoffs.is_empty()
+        self.numbers.is_empty()
     }
 
-    /// Returns `None` for a fresh item.
-    pub(super) fn backoff_end(&self, item: &ItemKeyAndName) -> Option<Instant> {
-        Some(self.backoffs.get(item)?.end)
+    /// Returns the failures from this number on, and the number of the next one.
+    pub(super) fn failures_from(&self, number: u64) -> (Vec<ItemFailure>, u64) {
+        let failures = self.failures.range(number..).map(|(_, failure)| failure);
+        (failures.cloned().collect(), self.next_number)
     }
 
-    /// Forgets the items that have left the queue.
-    pub(super) fn retain_items(&mut self, items: &BTreeSet<ItemKeyAndName>) {
-        self.backoffs.retain(|item, _| items.contains(item));
+    /// Forgets an item, and returns its last failure.
+    pub(super) fn remove(&mut self, item: &ItemKeyAndName) -> Option<ItemFailure> {
+        self.failures.remove(&self.numbers.remove(item)?)
     }
 
-    /// Returns a failed item whose backoff is over, unless the first fresh item goes before it.
-    pub(super) fn choose_retry(
+    /// `backoff` gets the number of the item's earlier failures.
+    fn add_failure(
         &mut self,
-        claimed: &BTreeSet<ItemKeyAndName>,
-        first_fresh: Option<&ItemKeyAndName>,
-    ) -> Option<String> {
-        let is_fresh_next = std::mem::take(&mut self.is_fresh_next);
-        if is_fresh_next && first_fresh.is_some() {
-            return None;
-        }
-        let ((_, name), _) = self
-            .backoffs
-            .iter()
-            .filter(|(item, backoff)| backoff.end <= now() && !claimed.contains(item))
-            .filter(|(item, _)| first_fresh.is_none_or(|fresh| *item < fresh))
-            .min_by_key(|(_, backoff)| backoff.end)?;
-        Some(name.clone())
+        item: ItemKeyAndName,
+        origin: Option<ItemOrigin>,
+        backoff: impl FnOnce(u32) -> Duration,
+    ) {
+        let earlier_count = self.remove(&item).map_or(0, |last| last.count);
+        let failure = ItemFailure {
+            item: item.clone(),
+            backoff_end: now() + backoff(earlier_count).min(DURATION_MAX),
+            origin,
+            count: earlier_count.saturating_add(1),
+        };
+        self.numbers.insert(item, self.next_number);
+        self.failures.insert(self.next_number, failure);
+        self.next_number += 1;
+        self.is_fresh_next = true;
     }
 }
 
@@ -79,27 +107,19 @@ impl QueueState {
 
     /// Makes the local consumers skip an item for a backoff that doubles with each call.
     pub(crate) fn skip_item_with_backoff(&self, name: &str) {
-        let item = self.item_key(name);
-        let failures =
-            item.and_then(|item| Some(self.failed_items().backoffs.get(&item)?.failures));
         let first = self.options.backoff.max(BACKOFF_MIN);
-        self.skip_item(
-            name,
-            exponential_backoff(first, failures.unwrap_or(0), BACKOFF_MAX),
-        );
+        let backoff = |failures| exponential_backoff(first, failures, BACKOFF_MAX);
+        if let Some(item) = self.item_key(name) {
+            self.failed_items().add_failure(item, None, backoff);
+        }
     }
 
-    /// Makes the local consumers skip an item for this time.
-    pub(crate) fn skip_item(&self, name: &str, time: Duration) {
-        let Some(item) = self.item_key(name) else {
-            return;
-        };
-        let end = now() + time.min(DURATION_MAX);
-        let mut failed = self.failed_items();
-        let failures = failed.backoffs.get(&item).map_or(0, |last| last.failures);
-        let failures = failures.saturating_add(1);
-        failed.backoffs.insert(item, ItemBackoff { failures, end });
-        failed.is_fresh_next = true;
+    /// Makes the local consumers skip an item for this time, but no new item with the same name.
+    pub(crate) fn skip_item(&self, name: &str, origin: ItemOrigin, time: Duration) {
+        if let Some(item) = self.item_key(name) {
+            self.failed_items()
+                .add_failure(item, Some(origin), |_| time);
+        }
     }
 
     fn item_key(&self, name: &str) -> Option<ItemKeyAndName> {

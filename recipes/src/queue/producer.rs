@@ -7,11 +7,15 @@
 //! waits while there are too many. The servers cannot check that number in a transaction, so only
 //! a local lock keeps two puts from using the same room.
 
+use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
 use zk_client::{Acl, Handle, Txn};
 
 use super::state::{QueueState, count_children, is_missing};
@@ -84,20 +88,44 @@ impl QueueState {
                 .await
                 .map_err(on_task_failure)?
         };
-        let mut is_added = try_add().await?;
-        if is_added {
+        if try_add().await? {
             return Ok(());
         }
 
-        let time_left = wait_max.saturating_sub(now() - start);
-        let _first_position = self.wait_in_producer_line(time_left).await;
-        let zk = self.zk.until_answered();
-        while !is_added {
-            let has_room = || self.has_at_most(&zk, others_max);
-            wait_for_children(&zk, &self.items_path(), has_room).await?;
-            is_added = try_add().await?;
+        let add_when_there_is_room = async {
+            let time_left = wait_max.saturating_sub(now() - start);
+            let _first_position = self.wait_in_producer_line(time_left).await;
+            loop {
+                self.wait_for_room(others_max).await?;
+                if try_add().await? {
+                    return Ok(());
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = add_when_there_is_room => result,
+            never = self.warn_about_long_wait() => match never {},
         }
-        Ok(())
+    }
+
+    /// An operator who deletes a delayed job makes room too.
+    async fn wait_for_room(&self, others_max: usize) -> Result<()> {
+        let zk = self.zk.until_answered();
+        let mut directories = vec![self.items_path()];
+        directories.extend(self.delayed_path.clone());
+        wait_for_children(&zk, &directories, || self.has_at_most(&zk, others_max)).await
+    }
+
+    async fn warn_about_long_wait(&self) -> Infallible {
+        sleep(PUT_WAIT_BEFORE_WARNING).await;
+        warn!(
+            path = self.path,
+            limit = self.options.max_items,
+            "a put has waited for 10 s, because the queue is full; check that its consumers run, \
+             and that they do not wait for room in their own queue"
+        );
+        pending().await
     }
 
     /// Returns `false` if the queue has more than `others_max` items.
@@ -154,6 +182,8 @@ impl QueueState {
         Ok(count <= items)
     }
 }
+
+const PUT_WAIT_BEFORE_WARNING: Duration = Duration::from_secs(10);
 
 const PRIORITIES: &str = "the format Curator, or 0 to 999 in a format of kazoo";
 

@@ -11,6 +11,7 @@
 //! among the first few items. It skips the items in [`FailedItems`](super::failed_items) during
 //! their backoff. A *fresh* item is one that is not among those.
 
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,14 +21,15 @@ use tokio::time::sleep;
 use tracing::warn;
 use zk_client::ErrorKind;
 
-use super::failed_items::FailedItems;
+use super::failed_items::ItemOrigin;
+use super::skipped_items::SkippedItems;
 use super::state::QueueState;
-use super::watched_children::{ItemKeyAndName, WatchedChildren};
+use super::watched_children::{ItemKeyAndName, NameChange, WatchedChildren};
 use crate::error::{Result, is_write_conflict};
 use crate::layout::{ItemKey, Rank};
 use crate::support::attempts::{RetryExt, wait_for_event};
 use crate::support::clock::{now, to_unix_ms, wall_clock_now};
-use crate::support::environment::rng;
+use crate::support::environment::{count_znode_visit, rng};
 
 /// The longest random delay before a claim. It is much longer than a write in a local network.
 const CLAIM_DELAY_MAX: Duration = Duration::from_millis(50);
@@ -44,7 +46,13 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The items of a queue that no consumer has claimed.
 pub(super) struct UnclaimedItems {
     queue: Arc<QueueState>,
+    /// Has the names of the fresh items only.
     items: WatchedChildren<ItemKey>,
+    skipped: SkippedItems,
+    /// The number of the first failure that `skipped` does not show yet.
+    next_failure: u64,
+    /// The directory of the items at the last list. `None` if it did not exist.
+    directory: Option<ItemOrigin>,
     claims: WatchedChildren<ItemKey>,
     /// The number of items among which this consumer chooses. If several consumers all chose the
     /// first item, most of them would fail.
@@ -57,12 +65,16 @@ impl UnclaimedItems {
         let format = queue.options.format;
         let parse = move |name: &str| format.parse(name);
         let mut items = WatchedChildren::start_watching(&zk, &queue.items_path(), parse).await?;
+        items.record_changes();
         if queue.has_jobs() {
             items.warn_about_other_names("a sequential znode with the prefix qn-");
         }
         Ok(Self {
             queue: Arc::clone(queue),
             items,
+            skipped: SkippedItems::default(),
+            next_failure: 0,
+            directory: None,
             claims: WatchedChildren::start_watching(&zk, &queue.claims_path(), parse).await?,
             choice_window: 1,
         })
@@ -90,8 +102,7 @@ impl UnclaimedItems {
 
     /// Whether the next item is a fresh one without a priority or a delay.
     pub(super) fn is_next_item_plain(&self) -> bool {
-        let failed = self.queue.failed_items();
-        let next = self.fresh_due_items(&failed).next();
+        let next = self.fresh_due_items().next();
         next.is_some_and(|(key, _)| key.rank == Rank::Arrival)
     }
 
@@ -102,16 +113,12 @@ impl UnclaimedItems {
     /// Returns the names of at most `count` neighboring items that are due.
     pub(super) async fn choose_due_items(&mut self, count: usize) -> Result<Vec<String>> {
         self.refresh().await?;
-        let mut failed = self.queue.failed_items();
-        let fresh = self
-            .fresh_due_items(&failed)
-            .take(self.choice_window * count);
+        let fresh = self.fresh_due_items().take(self.choice_window * count);
         let mut fresh: Vec<_> = fresh.collect();
         let first_fresh = fresh.first().copied();
 
         // A failed item comes alone, so that it cannot make another batch fail.
-        let retry = failed.choose_retry(&self.claims.names, first_fresh);
-        if let Some(name) = retry {
+        if let Some(name) = self.choose_retry(first_fresh) {
             return Ok(vec![name]);
         }
 
@@ -124,6 +131,20 @@ impl UnclaimedItems {
 
         let batch = fresh.chunks(count).choose(&mut rng()).unwrap_or_default();
         Ok(batch.iter().map(|(_, name)| name.clone()).collect())
+    }
+
+    /// Returns a failed item whose backoff is over, unless the first fresh item goes before it.
+    fn choose_retry(&self, first_fresh: Option<&ItemKeyAndName>) -> Option<String> {
+        let is_fresh_next = take(&mut self.queue.failed_items().is_fresh_next);
+        if is_fresh_next && first_fresh.is_some() {
+            return None;
+        }
+        let (_, (_, name)) = self
+            .skipped
+            .unclaimed(&self.claims.names)
+            .take_while(|(end, _)| *end <= now())
+            .find(|(_, item)| first_fresh.is_none_or(|fresh| item < fresh))?;
+        Some(name.clone())
     }
 
     /// Widens the choice quickly while consumers compete, and narrows it slowly afterwards.
@@ -147,7 +168,7 @@ impl UnclaimedItems {
 
         match error.kind() {
             ErrorKind::NoNode if error.path() == Some(&path) => {
-                self.items.names.remove(&item);
+                self.items.remove(name.to_owned());
             }
             ErrorKind::NodeExists => {
                 // An ACL can hide a claim and its deletion from the watch.
@@ -169,9 +190,48 @@ impl UnclaimedItems {
     /// Applies all events that have already arrived.
     async fn refresh(&mut self) -> Result<()> {
         self.claims.refresh_names().await?;
-        let items = self.items.refresh_names().await?;
-        self.queue.failed_items().retain_items(items);
+        self.items.refresh_names().await?;
+        for change in self.items.take_changes() {
+            self.on_name_change(change);
+        }
+        self.skip_failed_items();
         Ok(())
+    }
+
+    fn on_name_change(&mut self, change: NameChange<ItemKey>) {
+        match change {
+            // All names count as fresh again, so the consumer reads all failures again.
+            NameChange::Listed(czxid) => {
+                let session = self.queue.zk.session().id();
+                self.directory = czxid.map(|czxid| ItemOrigin { session, czxid });
+                self.skipped = SkippedItems::default();
+                self.next_failure = 0;
+            }
+            NameChange::Deleted(item) => {
+                self.skipped.remove(&item);
+                self.queue.failed_items().remove(&item);
+            }
+        }
+    }
+
+    /// Moves the items that have failed since the last call from the fresh ones to the skipped
+    /// ones. Forgets the failures of items that have left the queue.
+    fn skip_failed_items(&mut self) {
+        let mut failed = self.queue.failed_items();
+        let (failures, next_failure) = failed.failures_from(self.next_failure);
+        self.next_failure = next_failure;
+        for failure in failures {
+            count_znode_visit();
+            let item = &failure.item;
+            let is_current = self
+                .directory
+                .is_some_and(|directory| !failure.is_older_than(directory));
+            if is_current && (self.items.names.remove(item) || self.skipped.remove(item)) {
+                self.skipped.insert(failure.item, failure.backoff_end);
+            } else {
+                failed.remove(item);
+            }
+        }
     }
 
     /// With several due items, several consumers should claim at once, so the delay is shorter.
@@ -182,34 +242,27 @@ impl UnclaimedItems {
 
     /// Counts the fresh items that are due, up to a backlog.
     fn count_due_items(&self) -> usize {
-        let failed = self.queue.failed_items();
-        self.fresh_due_items(&failed).take(BACKLOG_ITEMS).count()
+        self.fresh_due_items().take(BACKLOG_ITEMS).count()
     }
 
-    fn fresh_due_items<'a>(
-        &'a self,
-        failed: &FailedItems,
-    ) -> impl Iterator<Item = &'a ItemKeyAndName> {
+    fn fresh_due_items(&self) -> impl Iterator<Item = &ItemKeyAndName> {
         let now_ms = to_unix_ms(wall_clock_now());
-        let unclaimed = self.items.names.difference(&self.claims.names);
-        unclaimed
-            .filter(|item| failed.backoff_end(item).is_none())
+        self.fresh_items()
             .take_while(move |(key, _)| time_until_due(*key, now_ms).is_zero())
+    }
+
+    fn fresh_items(&self) -> impl Iterator<Item = &ItemKeyAndName> {
+        let unclaimed = self.items.names.difference(&self.claims.names);
+        unclaimed.inspect(|_| count_znode_visit())
     }
 
     /// The time until this consumer may take an item. `None` if only an event can bring one.
     fn time_until_next_item(&self) -> Option<Duration> {
-        let failed = self.queue.failed_items();
-        let mut waits = Vec::new();
-        for item in self.items.names.difference(&self.claims.names) {
-            let Some(end) = failed.backoff_end(item) else {
-                let (key, _) = item;
-                waits.push(time_until_due(*key, to_unix_ms(wall_clock_now())));
-                break;
-            };
-            waits.push(end - now());
-        }
-        waits.into_iter().min()
+        let fresh = self.fresh_items().next();
+        let fresh = fresh.map(|(key, _)| time_until_due(*key, to_unix_ms(wall_clock_now())));
+        let retry = self.skipped.unclaimed(&self.claims.names).next();
+        let retry = retry.map(|(end, _)| *end - now());
+        fresh.into_iter().chain(retry).min()
     }
 
     /// Waits for an event, but at most for `wait`.

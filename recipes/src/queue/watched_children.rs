@@ -2,11 +2,12 @@
 //! date from the events of a watch.
 
 use std::collections::BTreeSet;
+use std::mem::take;
 
 use futures::FutureExt;
 use tokio::task::coop::consume_budget;
 use tracing::warn;
-use zk_client::{Handle, WatchEvent, WatchItem, WatchStream};
+use zk_client::{Handle, WatchEvent, WatchItem, WatchStream, Zxid};
 use zk_proto::path::parent_of;
 
 use crate::error::{Error, Result};
@@ -17,6 +18,13 @@ pub(super) type ItemKeyAndName = (ItemKey, String);
 
 /// Returns the key by which a name sorts, or `None` for a foreign name.
 type NameParser<K> = Box<dyn Fn(&str) -> Option<K> + Send + Sync>;
+
+/// A change that concerns more than the set of names.
+pub(super) enum NameChange<K> {
+    /// A list has replaced all names. It shows the directory with this czxid, or none.
+    Listed(Option<Zxid>),
+    Deleted((K, String)),
+}
 
 /// The names of the znodes below one path, each with its key.
 pub(crate) struct WatchedChildren<K> {
@@ -32,6 +40,8 @@ pub(crate) struct WatchedChildren<K> {
     /// The form that names should have, for the warning about a foreign name. It is `None` after
     /// that warning, so the warning is logged only once.
     expected_name: Option<&'static str>,
+    /// The changes that the owner has not taken yet. `None` unless it wants them.
+    changes: Option<Vec<NameChange<K>>>,
 }
 
 impl<K: Ord> WatchedChildren<K> {
@@ -49,12 +59,28 @@ impl<K: Ord> WatchedChildren<K> {
             is_outdated: true,
             end: Error::Stopped,
             expected_name: None,
+            changes: None,
         })
     }
 
     /// Logs one warning if a znode has a foreign name. It is probably a producer's mistake.
     pub(crate) const fn warn_about_other_names(&mut self, expected: &'static str) {
         self.expected_name = Some(expected);
+    }
+
+    /// Records the changes from now on, for an owner that keeps some of the names elsewhere.
+    pub(super) fn record_changes(&mut self) {
+        self.changes = Some(Vec::new());
+    }
+
+    pub(super) fn take_changes(&mut self) -> Vec<NameChange<K>> {
+        self.changes.as_mut().map(take).unwrap_or_default()
+    }
+
+    fn record(&mut self, change: NameChange<K>) {
+        if let Some(changes) = &mut self.changes {
+            changes.push(change);
+        }
     }
 
     /// Returns the names after all events that have already arrived.
@@ -67,6 +93,8 @@ impl<K: Ord> WatchedChildren<K> {
             // Events that are older than the list do no harm. All events up to the state of the
             // list follow, so the names end up correct.
             let children = self.zk.children(&*self.path).optional().await?;
+            let czxid = children.as_ref().map(|children| children.stat.czxid);
+            self.record(NameChange::Listed(czxid));
             let listed = children.map_or_else(Vec::new, |children| children.names);
             self.names.clear();
             for name in listed {
@@ -92,7 +120,9 @@ impl<K: Ord> WatchedChildren<K> {
     /// Forgets a name whose znode is gone. An ACL may have hidden the event.
     pub(crate) fn remove(&mut self, name: String) {
         if let Some(key) = (self.parse)(&name) {
-            self.names.remove(&(key, name));
+            let entry = (key, name);
+            self.names.remove(&entry);
+            self.record(NameChange::Deleted(entry));
         }
     }
 
@@ -118,6 +148,10 @@ impl<K: Ord> WatchedChildren<K> {
         let name = event.path().and_then(|path| self.child_name(path));
         match (event, name) {
             (WatchEvent::Gap { .. }, _) => self.is_outdated = true,
+            // The names of a new directory begin again.
+            (WatchEvent::Created { path, .. }, None) if path == self.path => {
+                self.is_outdated = true;
+            }
             (WatchEvent::Created { .. }, Some(name)) => self.insert(name),
             (WatchEvent::Deleted { .. }, Some(name)) => self.remove(name),
             _ => {}

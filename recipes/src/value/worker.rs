@@ -7,6 +7,7 @@
 //! is a second znode with a unique name.
 
 use std::collections::BTreeSet;
+use std::slice;
 use std::time::Duration;
 
 use rand::seq::IteratorRandom;
@@ -84,7 +85,7 @@ impl WorkerIds {
                     return Ok(id);
                 }
                 let has_free_id = || async { Ok(self.choose_free_id(&session).await?.is_some()) };
-                wait_for_children(&session, &self.path, has_free_id).await?;
+                wait_for_children(&session, slice::from_ref(&self.path), has_free_id).await?;
             }
         })
         .await

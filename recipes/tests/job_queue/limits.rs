@@ -2,17 +2,18 @@
 
 use std::time::UNIX_EPOCH;
 
-use zk_client::{Acl, Id, Perms};
+use zk_client::{Acl, Id, Perms, Txn};
 use zk_recipes::Error;
 
 use super::*;
-use crate::common::start_with_client;
+use crate::common::{connect_to, start_with_client, use_test_runtime};
+use crate::warnings::wait_for_warning;
 
 #[tokio::test]
 async fn the_largest_jobs_move_with_the_longest_errors() {
     let (_server, zk) = start_with_client().await;
     let jobs = JobQueue::<String>::with_options(&zk, "/jobs", quick_retries().max_attempts(2));
-    let largest = "x".repeat((512 << 10) - r#"{"args":""}"#.len());
+    let largest = "x".repeat((512 << 10) - r#"{"id":"","args":""}"#.len() - 36);
     let refused = jobs.put(&format!("{largest}x")).await;
     assert!(matches!(refused, Err(Error::Codec(_))), "{refused:?}");
     for _ in 0..3 {
@@ -36,13 +37,7 @@ async fn other_jobs_finish_while_a_full_quota_refuses_a_move() {
     let jobs = open_jobs(&zk, quick_retries().concurrency(1));
     jobs.put_at(UNIX_EPOCH, &0).await.unwrap();
     jobs.put_all(&[1, 2, 3]).await.unwrap();
-    let limits = "/zookeeper/quota/jobs/zookeeper_limits";
-    zk.ensure(limits).await.unwrap();
-    zk.ensure("/zookeeper/quota/jobs/zookeeper_stats")
-        .await
-        .unwrap();
-    let no_bytes = "count=-1,bytes=-1=;byteHardLimit=1;countHardLimit=-1";
-    zk.set(limits, no_bytes).await.unwrap();
+    set_quota(&zk, 1, -1).await;
     jobs.put(&4).await.unwrap_err();
 
     let mut worker = TestWorker::start(&jobs);
@@ -54,7 +49,7 @@ async fn other_jobs_finish_while_a_full_quota_refuses_a_move() {
     }
     wait_for_counts(&jobs, [1, 0, 1, 0]).await;
 
-    zk.set(limits, "count=-1,bytes=-1").await.unwrap();
+    set_quota(&zk, -1, -1).await;
     let mut retried = Vec::new();
     while retried.len() < 2 {
         let attempt = worker.next_attempt().await;
@@ -63,6 +58,69 @@ async fn other_jobs_finish_while_a_full_quota_refuses_a_move() {
     }
     retried.sort_unstable();
     assert_eq!(retried, [(0, 1), (1, 2)]);
+}
+
+#[tokio::test]
+async fn a_queue_that_a_full_quota_has_stopped_drains_when_the_quota_is_raised() {
+    use_test_runtime();
+    // The first quota refuses the claims. The second refuses the moves after each job has failed.
+    for (bytes, count, attempt) in [(-1, 1, 1), (1, -1, 2)] {
+        let (_server, zk) = start_with_client().await;
+        let jobs = open_jobs(&zk, quick_retries());
+        for directory in ["running", "delayed", "dead", "done"] {
+            zk.ensure(format!("/jobs/{directory}")).await.unwrap();
+        }
+        jobs.put_all(&[1, 2, 3]).await.unwrap();
+        set_quota(&zk, bytes, count).await;
+
+        let raise_quota = async {
+            wait_for_warning("raise the quota or limits.treeBytes, and keep max_jobs").await;
+            set_quota(&zk, -1, -1).await;
+            wait_for_counts(&jobs, [0; 4]).await;
+        };
+        let mut done = Vec::new();
+        let run = jobs.run(raise_quota, |job| {
+            if job.attempt() < attempt {
+                return ready(Err("an outage".into()));
+            }
+            done.push(*job.args());
+            ready(Ok(()))
+        });
+        or_timeout(run).await.unwrap();
+        done.sort_unstable();
+        assert_eq!(done, [1, 2, 3]);
+    }
+}
+
+#[tokio::test]
+async fn several_workers_keep_the_newest_dead_letters() {
+    let (server, zk) = start_with_client().await;
+    let options = JobQueueOptions::default().max_dead_letters(5);
+    let jobs = open_jobs(&zk, options.clone());
+    zk.ensure("/jobs/dead").await.unwrap();
+    let creates = (1..=300).map(|time| zk.create(format!("/jobs/dead/{time}-a"), r#"{"args":0}"#));
+    creates.fold(zk.txn(), Txn::op).await.unwrap();
+
+    let mut workers = Vec::new();
+    for _ in 0..4 {
+        let jobs = open_jobs(&connect_to(&server).await, options.clone());
+        workers.push(TestWorker::start(&jobs));
+    }
+    wait_for_counts(&jobs, [0, 0, 0, 5]).await;
+    for worker in workers {
+        worker.stop().await;
+    }
+
+    let mut worker = TestWorker::start(&jobs);
+    jobs.put(&1).await.unwrap();
+    let attempt = worker.next_attempt().await;
+    let id = attempt.job.id();
+    attempt.fail(JobError::permanent("a bug"));
+    wait_for_counts(&jobs, [0, 0, 0, 5]).await;
+    let dead = jobs.list(JobState::Dead, 10).await.unwrap();
+    let names = Vec::from_iter(dead.iter().take(4).map(|job| &*job.name));
+    assert_eq!(names, ["297-a", "298-a", "299-a", "300-a"]);
+    assert_eq!(dead[4].id, id);
 }
 
 #[tokio::test]
@@ -91,7 +149,7 @@ async fn a_job_that_a_worker_may_not_read_or_write_stops_no_other_job() {
 
 #[tokio::test]
 async fn a_producer_needs_only_the_right_to_create_jobs() {
-    let (_server, zk) = start_with_client().await;
+    let (server, zk) = start_with_client().await;
     let jobs = open_jobs(&zk, JobQueueOptions::default());
     jobs.put(&1).await.unwrap();
     for path in ["/jobs/ready", "/jobs/delayed"] {
@@ -104,11 +162,16 @@ async fn a_producer_needs_only_the_right_to_create_jobs() {
         .unwrap();
     jobs.put(&2).await.unwrap();
     jobs.put_after(LONG_DELAY, &3).await.unwrap();
-    jobs.put_in_txn(zk.txn(), &[4])
-        .await
-        .unwrap()
-        .await
-        .unwrap();
+    let (txn, _ids) = jobs.put_in_txn(zk.txn(), &[4]).await.unwrap();
+    txn.await.unwrap();
+
+    // A new session can create no marker now, so it cannot read the ensemble's clock.
+    for path in ["/", "/.zk-markers"] {
+        let read_only = [Acl::new(Perms::READ, Id::anyone())];
+        zk.set_acl(path, read_only).await.unwrap();
+    }
+    let jobs = open_jobs(&connect_to(&server).await, JobQueueOptions::default());
+    jobs.put_after(LONG_DELAY, &5).await.unwrap();
 }
 
 #[tokio::test]
@@ -124,7 +187,8 @@ async fn an_operator_who_would_lock_out_the_workers_cannot_retry_a_job() {
     create.acl(acl).await.unwrap();
 
     let jobs = open_jobs(&zk, JobQueueOptions::default());
-    let error = jobs.retry_dead("1-a").await.unwrap_err();
+    let dead = read_only_job(&jobs, JobState::Dead).await;
+    let error = jobs.retry(dead.id).await.unwrap_err();
     assert!(error.to_string().contains("permission ADMIN"), "{error}");
     assert_eq!(read_counts(&jobs).await, [0, 0, 0, 1]);
 }

@@ -1,9 +1,12 @@
 //! Job queues. The conformance suite has the rules that all recipes share, and those of a fleet.
 
+mod ids;
 mod limits;
+mod operator;
 mod producers;
 mod renewal;
 mod retries;
+mod undecodable;
 mod worker;
 
 use std::time::Duration;
@@ -47,6 +50,16 @@ async fn read_counts(jobs: &JobQueue<u32>) -> [usize; 4] {
 async fn read_only_job(jobs: &JobQueue<u32>, state: JobState) -> JobRecord {
     let [record] = jobs.list(state, 10).await.unwrap().try_into().unwrap();
     record
+}
+
+/// Sets the hard limits of `/jobs`. A limit of -1 is none.
+async fn set_quota(zk: &Client, bytes: i64, count: i64) {
+    let limits = "/zookeeper/quota/jobs/zookeeper_limits";
+    zk.ensure(limits).await.unwrap();
+    let stats = "/zookeeper/quota/jobs/zookeeper_stats";
+    zk.ensure(stats).await.unwrap();
+    let quota = format!("count=-1,bytes=-1=;byteHardLimit={bytes};countHardLimit={count}");
+    zk.set(limits, quota).await.unwrap();
 }
 
 /// A worker that passes each attempt to the test.

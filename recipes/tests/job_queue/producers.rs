@@ -5,7 +5,9 @@ use std::time::SystemTime;
 use zk_client::{Acl, Id, Perms};
 
 use super::*;
-use crate::common::{run_until_blocked, start_with_client};
+use crate::common::clock::{skip_time, start_server_on_real_clock};
+use crate::common::{ProxiedClient, run_until_blocked, start_with_client};
+use crate::warnings::record_warnings;
 
 #[tokio::test]
 async fn the_stats_show_each_state_and_the_age_of_the_first_ready_job() {
@@ -49,7 +51,7 @@ async fn jobs_in_a_transaction_exist_exactly_if_it_is_applied() {
     let jobs = open_jobs(&zk, JobQueueOptions::default());
     for is_applied in [true, false] {
         let txn = zk.txn().create("/once", "");
-        let txn = jobs.put_in_txn(txn, &[1, 2]).await.unwrap();
+        let (txn, _ids) = jobs.put_in_txn(txn, &[1, 2]).await.unwrap();
         assert_eq!(txn.await.is_ok(), is_applied);
         assert_eq!(read_counts(&jobs).await, [2, 0, 0, 0]);
     }
@@ -75,6 +77,43 @@ async fn producers_wait_while_the_ready_and_the_delayed_jobs_fill_the_queue() {
 }
 
 #[tokio::test]
+async fn a_put_warns_once_after_ten_seconds_and_continues_when_a_delayed_job_is_deleted() {
+    let server = start_server_on_real_clock().await;
+    let client = ProxiedClient::connect(&server).await;
+    let jobs = open_jobs(&client.zk, JobQueueOptions::default().max_jobs(1));
+    let reminder = jobs.put_after(LONG_DELAY, &1).await.unwrap();
+    let mut put = Box::pin(jobs.put(&2));
+    let log = record_warnings(async {
+        for _ in 0..2 {
+            assert!(run_until_blocked(&client.zk, &mut put).await.is_none());
+            skip_time(Duration::from_secs(10));
+        }
+        assert!(run_until_blocked(&client.zk, &mut put).await.is_none());
+    });
+    let log = log.await;
+    assert_eq!(log.matches("a put has waited for 10 s").count(), 1, "{log}");
+
+    assert_eq!(jobs.delete(reminder).await, Ok(true));
+    run_until_blocked(&client.zk, put).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn fractions_arrive_unchanged() {
+    let (_server, zk) = start_with_client().await;
+    let fractions = Vec::from_iter((10..210).map(|number| f64::from(number) / 997.0));
+    let jobs = JobQueue::<Vec<f64>>::new(&zk, "/jobs");
+    jobs.put(&fractions).await.unwrap();
+    let counted = open_jobs(&zk, JobQueueOptions::default());
+    let mut arrived = Vec::new();
+    let run = jobs.run(wait_for_counts(&counted, [0; 4]), |job| {
+        arrived = job.into_args();
+        ready(Ok(()))
+    });
+    run.await.unwrap();
+    assert_eq!(arrived, fractions);
+}
+
+#[tokio::test]
 async fn each_move_keeps_the_arguments_the_unknown_fields_and_the_acl() {
     const FOREIGN: &str = r#"{"trace": 1.10, "args":  7"#;
     let (_server, zk) = start_with_client().await;
@@ -94,7 +133,7 @@ async fn each_move_keeps_the_arguments_the_unknown_fields_and_the_acl() {
     wait_for_counts(&jobs, [0, 0, 0, 1]).await;
     worker.stop().await;
     let dead = read_only_job(&jobs, JobState::Dead).await;
-    jobs.retry_dead(&dead.name).await.unwrap();
+    jobs.retry(dead.id).await.unwrap();
 
     let path = format!(
         "/jobs/ready/{}",
@@ -119,7 +158,7 @@ async fn a_worker_warns_once_about_jobs_with_invalid_names() {
     for path in ["ready/job-1", "ready/job-2", "delayed/soon"] {
         zk.ensure(format!("/jobs/{path}")).await.unwrap();
     }
-    let log = crate::warnings::record_warnings(async {
+    let log = record_warnings(async {
         TestWorker::start(&jobs).next_attempt().await.finish();
     });
     let log = log.await;

@@ -3,12 +3,13 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tempfile::TempDir;
-use zk_client::{Acl, ErrorKind, Id, OpCode, Perms, SessionId, Zxid};
+use zk_client::{Acl, ErrorKind, Id, OpCode, Perms, RetryPolicy, SessionId, Zxid};
 use zk_proto::{CreateTxn, LogHeader, Record as _, Txn, TxnHeader, TxnRecord, Xid, encode_entry};
-use zk_testkit::TestServer;
+use zk_testkit::{ErrorCode, TestServer};
 
 use super::*;
-use crate::common::connect_to;
+use crate::common::{ProxiedClient, connect_to, use_test_runtime};
+use crate::warnings::wait_for_warning;
 
 /// Starts a server whose log has created these jobs, each with its number and its time.
 pub(super) async fn start_with_ready_jobs(
@@ -87,6 +88,8 @@ async fn a_queue_that_is_never_empty_is_renewed_while_a_job_runs() {
     assert_eq!(zk.get_acl("/jobs/ready").await.unwrap().0, acl);
     jobs.put(&4).await.unwrap();
     wait_for_counts(&jobs, [3, 1, 0, 0]).await;
+    let renewed = read_only_job(&jobs, JobState::Running).await;
+    assert_eq!(renewed.id, running.job.id());
     let first_ready = jobs.list(JobState::Ready, 1).await.unwrap().remove(0);
     assert_eq!(first_ready.name, "qn-0000000001");
 
@@ -108,6 +111,10 @@ async fn a_queue_without_further_numbers_continues_once_a_worker_runs() {
     jobs.put(&2).await.unwrap();
     let refused = jobs.put(&3).await.unwrap_err();
     assert_eq!(refused.kind(), Some(&ErrorKind::NodeExists));
+    assert!(
+        refused.to_string().contains("sequence numbers"),
+        "{refused}"
+    );
 
     let old_czxid = read_directory_czxid(&zk).await;
     let mut done = Vec::new();
@@ -123,4 +130,25 @@ async fn a_queue_without_further_numbers_continues_once_a_worker_runs() {
     or_timeout(run).await.unwrap();
     done.sort_unstable();
     assert_eq!(done, [1, 2, 3, 4]);
+}
+
+#[tokio::test]
+async fn a_worker_warns_when_the_jobs_keep_changing_before_its_renewal() {
+    use_test_runtime();
+    let (server, _dir, zk) =
+        start_with_ready_jobs(&[(1 << 30, r#"{"args":1}"#, SystemTime::now())]).await;
+    // Without claims, each transaction of the worker is a renewal.
+    open_jobs(&zk, quick_retries()).pause().await.unwrap();
+    let client = ProxiedClient::connect(&server).await;
+    let _races: Vec<_> = (0..20)
+        .map(|_| {
+            client
+                .proxy
+                .inject_error(OpCode::MULTI, ErrorCode::NOT_EMPTY)
+        })
+        .collect();
+    let policy = RetryPolicy::default().max_backoff(Duration::from_millis(1));
+    let jobs = JobQueue::<u32>::new(&client.zk.with_retry(policy), "/jobs");
+    let run = jobs.run(wait_for_warning("too fast to renew it"), |_| ready(Ok(())));
+    run.await.unwrap();
 }

@@ -266,12 +266,11 @@ async fn a_dead_letter_is_retried_or_deleted_once() {
         .unwrap();
 
     let _lost = client.proxy.drop_reply(OpCode::MULTI);
-    assert_eq!(or_timeout(jobs.retry_dead(&first.name)).await, Ok(true));
-    assert_eq!(other.retry_dead(&first.name).await, Ok(false));
+    assert_eq!(or_timeout(jobs.retry(first.id)).await, Ok(true));
+    assert_eq!(other.retry(first.id).await, Ok(false));
     let _lost = client.proxy.drop_reply(OpCode::MULTI);
-    assert_eq!(or_timeout(jobs.delete_dead(&second.name)).await, Ok(true));
-    assert_eq!(other.delete_dead(&second.name).await, Ok(false));
-    other.delete_dead("../ready").await.unwrap_err();
+    assert_eq!(or_timeout(jobs.delete(second.id)).await, Ok(true));
+    assert_eq!(other.delete(second.id).await, Ok(false));
 
     assert_eq!(read_counts(&other).await, [1, 0, 0, 0]);
     let retried = read_only_job(&other, JobState::Ready).await;

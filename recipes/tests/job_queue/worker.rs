@@ -127,7 +127,7 @@ async fn a_worker_ends_only_with_its_client_or_an_invalid_argument() {
         ("max_jobs", "/jobs", options().max_jobs(0)),
     ] {
         let jobs = JobQueue::with_options(&zk, path, options);
-        for error in [jobs.put(&1).await, run(jobs).await].map(Result::unwrap_err) {
+        for error in [jobs.put(&1).await.map(drop), run(jobs).await].map(Result::unwrap_err) {
             assert!(matches!(error, Error::InvalidArgument { name, .. } if name == expected));
         }
     }

@@ -56,7 +56,8 @@ impl Recipe for JobQueueUser {
     async fn start(&mut self, actors: &Actors) -> Result<()> {
         let (job, count) = self.begin_put();
         let jobs = job_queue(&actors.subject);
-        count.count(async { Ok(jobs.put(&job).await?) }).await
+        count.count(async { Ok(jobs.put(&job).await?) }).await?;
+        Ok(())
     }
 
     async fn work(&mut self, actors: &Actors) -> Result<()> {
@@ -89,7 +90,7 @@ impl Recipe for JobQueueUser {
             );
         }
         for job in dead {
-            ensure!(jobs.retry_dead(&job.name).await?, "{job:?} is gone");
+            ensure!(jobs.retry(job.id).await?, "{job:?} is gone");
         }
         Ok(())
     }
@@ -99,7 +100,7 @@ impl Recipe for JobQueueUser {
         let jobs = job_queue(&actors.peer);
         while jobs.stats().await? != JobStats::default() {
             for job in jobs.list(JobState::Dead, 10).await? {
-                jobs.retry_dead(&job.name).await?;
+                jobs.retry(job.id).await?;
             }
             self.finish_jobs(&jobs).await?;
         }

@@ -152,13 +152,13 @@ async fn retry_dead_letters(mut task: AppTask, jobs: JobQueue<String>) {
     task.think_time *= 3;
     while task.wait_think_time().await {
         let retried = retry_oldest_dead_letter(&jobs).await;
-        task.allow_loss("retry_dead", retried);
+        task.allow_loss("retry", retried);
     }
 }
 
 async fn retry_oldest_dead_letter(jobs: &JobQueue<String>) -> Result<()> {
     for job in jobs.list(JobState::Dead, 1).await? {
-        jobs.retry_dead(&job.name).await?;
+        jobs.retry(job.id).await?;
     }
     Ok(())
 }

@@ -1,0 +1,68 @@
+//! Deletes the oldest dead letters of a queue with `max_dead_letters`. Each worker does this.
+//!
+//! A worker deletes a dead letter only if its listing has enough newer ones. So no worker deletes
+//! one of the newest, however many workers act at once and however old their listings are.
+
+use tracing::warn;
+use zk_client::Handle;
+
+use super::record::id_of_timed_job;
+use super::store::{BATCH_JOBS_MAX, JobStore};
+use crate::error::Result;
+use crate::handler::metrics::add_deleted_dead_letters;
+use crate::layout::JobDirectory;
+use crate::queue::state::count_children;
+use crate::support::attempts::{RetryExt, TaskBackoff, wait_for_event};
+
+/// The dead letters may exceed their limit by this fraction. So each of them costs a worker at most
+/// about this many listed names, whatever the limit is.
+const EXCESS_DIVISOR: usize = 10;
+
+/// Runs until the client is closed. Without the option, it returns at once.
+pub(super) async fn limit_dead_letters(store: &JobStore) -> Result<()> {
+    let Some(limit) = store.options.max_dead_letters else {
+        return Ok(());
+    };
+    let zk = store.zk.until_answered();
+    let mut backoff = TaskBackoff::new(&zk, &store.path_of(JobDirectory::Dead));
+    // An alert needs the zero to see the first increase.
+    add_deleted_dead_letters(&store.path, 0);
+    loop {
+        match delete_excess(store, &zk, limit as usize).await {
+            Ok(()) => drop(wait_for_event(store.job_has_died.notified()).await),
+            Err(error) => backoff.wait_after(error).await?,
+        }
+    }
+}
+
+async fn delete_excess(store: &JobStore, zk: &Handle, limit: usize) -> Result<()> {
+    let path = store.path_of(JobDirectory::Dead);
+    while count_children(zk, &path).await? > limit + limit / EXCESS_DIVISOR {
+        let mut oldest = store.list_timed_names(zk, JobDirectory::Dead).await?;
+        oldest.truncate(oldest.len().saturating_sub(limit));
+        if oldest.is_empty() {
+            // The other children have foreign names.
+            break;
+        }
+        delete_until_conflict(store, zk, &oldest).await?;
+    }
+    Ok(())
+}
+
+/// After a conflict, another worker is deleting the same dead letters.
+async fn delete_until_conflict(store: &JobStore, zk: &Handle, names: &[String]) -> Result<()> {
+    for batch in names.chunks(BATCH_JOBS_MAX) {
+        let deletions = store.to_deletions(JobDirectory::Dead, batch);
+        if !store.commit_changes(zk, &deletions).await? {
+            break;
+        }
+        add_deleted_dead_letters(&store.path, batch.len() as u64);
+        for name in batch {
+            warn!(
+                path = store.path, id = %id_of_timed_job(name),
+                "deleted the oldest dead letter, because the queue has more than max_dead_letters"
+            );
+        }
+    }
+    Ok(())
+}
