@@ -1,4 +1,4 @@
-# Cases for the two alerts on handlers in docs/applications/monitoring.md. recipe_metrics.rs runs
+# Cases for the alerts on handlers in docs/applications/monitoring.md. recipe_metrics.rs runs
 # them with `promtool test rules`. Each case lists the alerts that fire at any time of one hour.
 
 rule_files: [rules.yaml]
@@ -18,7 +18,7 @@ tests:
         values: 0x60
     promql_expr_test:
       - expr: &fired >
-          group by (alertname) (last_over_time(ALERTS{alertname=~"Work.*", alertstate="firing"}[1h]))
+          group by (alertname) (last_over_time(ALERTS{alertname=~"Work.*|JobsOnlySnooze", alertstate="firing"}[1h]))
         eval_time: 1h
         exp_samples: []
 
@@ -222,3 +222,41 @@ tests:
         eval_time: 1h
         exp_samples:
           - {labels: '{alertname="WorkRestartsOften"}', value: 1}
+
+  - name: each job snoozes twice before it is done
+    interval: 1m
+    input_series:
+      - series: zk_recipes_handlers_running{path="/import"}
+        values: 3x60
+      - series: zk_recipes_jobs_total{path="/jobs/webhooks", result="snoozed"}
+        values: 0+200x60
+      - series: zk_recipes_jobs_total{path="/jobs/webhooks", result="done"}
+        values: 0+100x60
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 1h
+        exp_samples: []
+
+  - name: a few jobs get done while a backlog snoozes
+    interval: 1m
+    input_series:
+      - series: zk_recipes_handlers_running{path="/import"}
+        values: 3x60
+      - series: zk_recipes_jobs_total{path="/jobs/webhooks", result="snoozed"}
+        values: 0+60000x60
+      - series: zk_recipes_jobs_total{path="/jobs/webhooks", result="done"}
+        values: 0+600x60
+    promql_expr_test: &snooze_alert_fires
+      - expr: *fired
+        eval_time: 1h
+        exp_samples:
+          - { labels: '{alertname="JobsOnlySnooze"}', value: 1 }
+
+  - name: jobs snooze, and none has ever been done
+    interval: 1m
+    input_series:
+      - series: zk_recipes_handlers_running{path="/import"}
+        values: 3x60
+      - series: zk_recipes_jobs_total{path="/jobs/webhooks", result="snoozed"}
+        values: 0+5x60
+    promql_expr_test: *snooze_alert_fires

@@ -24,9 +24,11 @@ use zk_testkit::TestServer;
 use crate::interop::recipes::with_timeout;
 
 /// The series on which the guide alerts. For each one, a test shows that an exporter receives it.
-const ALERT_SERIES: [&str; 9] = [
+const ALERT_SERIES: [&str; 11] = [
     AGE_GAUGE,
     DEAD_GAUGE,
+    DONE_COUNTER,
+    SNOOZE_COUNTER,
     SUCCESS_GAUGE,
     LEADER_GAUGE,
     RUNNING_GAUGE,
@@ -37,6 +39,8 @@ const ALERT_SERIES: [&str; 9] = [
 ];
 const AGE_GAUGE: &str = "zk_recipes_queue_oldest_ready_seconds path=/jobs/webhooks";
 const DEAD_GAUGE: &str = "zk_recipes_queue_jobs path=/jobs/webhooks state=dead";
+const DONE_COUNTER: &str = "zk_recipes_jobs_total path=/jobs/webhooks result=done";
+const SNOOZE_COUNTER: &str = "zk_recipes_jobs_total path=/jobs/webhooks result=snoozed";
 const SUCCESS_GAUGE: &str = "zk_recipes_cron_last_success_seconds path=/job";
 const LEADER_GAUGE: &str = "zk_recipes_leader path=/election";
 const RUNNING_GAUGE: &str = "zk_recipes_handlers_running path=/work";
@@ -222,6 +226,42 @@ fn a_worker_exports_the_numbers_on_which_the_guide_alerts() {
     };
     with_local_recorder(&seen, || runtime.block_on(work));
     assert_eq!(read_gauge(DEAD_GAUGE), 1.0);
+}
+
+#[test]
+fn a_worker_exports_a_pause_its_snoozes_and_the_deleted_dead_letters() {
+    const PAUSED_GAUGE: &str = "zk_recipes_queue_paused path=/jobs/webhooks";
+    const DELETED_COUNTER: &str = "zk_recipes_dead_letters_deleted_total path=/jobs/webhooks";
+    let seen = MetricCounts::default();
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let work = async {
+        let server = TestServer::start().await.unwrap();
+        let zk = server.client().await.unwrap();
+        let options = JobQueueOptions::default().max_dead_letters(1);
+        let queue = JobQueue::<u32>::with_options(&zk, "/jobs/webhooks", options);
+        queue.put_all(&[0, 1, 2, 3, 4]).await.unwrap();
+        queue.pause().await.unwrap();
+        let operator = async {
+            while seen.read_gauge(PAUSED_GAUGE) != Some(1.0) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+            queue.resume().await.unwrap();
+            while seen.read_counter(DELETED_COUNTER) != Some(2) {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        let worker = queue.run(operator, |job| {
+            std::future::ready(match job.args() {
+                0 => Ok(()),
+                1 => Err(JobError::snooze(Duration::from_secs(600))),
+                _ => Err(JobError::permanent("a bug")),
+            })
+        });
+        with_timeout("the metrics", worker).await.unwrap();
+    };
+    with_local_recorder(&seen, || runtime.block_on(work));
+    assert_eq!(seen.read_counter(DONE_COUNTER), Some(1));
+    assert_eq!(seen.read_counter(SNOOZE_COUNTER), Some(1));
 }
 
 /// Each handler returns what the test sends, or `Ok` when it is asked to stop.
