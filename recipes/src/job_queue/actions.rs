@@ -15,7 +15,7 @@ use super::record::id_of_timed_job;
 use super::store::{BATCH_JOBS_MAX, JobStore, JobTarget};
 use super::{JobId, JobQueue, JobState};
 use crate::error::{Result, is_write_conflict};
-use crate::layout::JobDirectory;
+use crate::layout::{JobDirectory, QueueFormat, parse_job_time};
 use crate::queue::state::is_missing;
 use crate::support::arguments::invalid_argument;
 use crate::support::attempts::RetryExt;
@@ -54,6 +54,45 @@ pub async fn change_all_jobs<T>(
     queue.store.change_all(action, state, on_progress).await
 }
 
+/// Like [`change_all_jobs`], for a tool that lists the directory itself to bound its memory. Leaves
+/// out the names that belong to no job.
+///
+/// # Errors
+/// As [`change_all_jobs`].
+pub async fn change_listed_jobs<T>(
+    queue: &JobQueue<T>,
+    action: JobAction,
+    state: JobState,
+    mut names: Vec<String>,
+) -> Result<usize> {
+    let directory = directory_for(action, state)?;
+    names.retain(|name| match directory {
+        JobDirectory::Ready => QueueFormat::Simple.parse(name).is_some(),
+        _ => parse_job_time(name).is_some(),
+    });
+    let store = &queue.store;
+    let zk = store.begin_action().await?;
+    store
+        .change_in_batches(&zk, action, directory, &names, drop)
+        .await
+}
+
+/// Does the work of [`JobQueue::retry`] or [`JobQueue::delete`], for a tool that has found the name
+/// of the delayed or dead job itself.
+///
+/// # Errors
+/// As these functions.
+pub async fn change_named_job<T>(
+    queue: &JobQueue<T>,
+    action: JobAction,
+    directory: JobDirectory,
+    name: String,
+) -> Result<bool> {
+    let store = &queue.store;
+    let zk = store.begin_action().await?;
+    store.change_by_names(&zk, action, directory, &[name]).await
+}
+
 /// The operations that change one job.
 pub(super) struct JobChange {
     delete: Delete,
@@ -72,22 +111,33 @@ impl JobStore {
         for directory in [JobDirectory::Delayed, JobDirectory::Dead] {
             let mut names = self.list_timed_names(&zk, directory).await?;
             names.retain(|name| id_of_timed_job(name) == id);
-            let changes = match action {
-                JobAction::Retry => self.read_retries(&zk, directory, &names, 0).await?,
-                JobAction::Delete => self.to_deletions(directory, &names),
-            };
-            if self.commit_each_possible(&zk, changes).await? > 0 {
+            let is_changed = self.change_by_names(&zk, action, directory, &names).await?;
+            if is_changed {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
+    async fn change_by_names(
+        &self,
+        zk: &Handle,
+        action: JobAction,
+        directory: JobDirectory,
+        names: &[String],
+    ) -> Result<bool> {
+        let changes = match action {
+            JobAction::Retry => self.read_retries(zk, directory, names, 0).await?,
+            JobAction::Delete => self.to_deletions(directory, names),
+        };
+        Ok(self.commit_each_possible(zk, changes).await? > 0)
+    }
+
     async fn change_all(
         &self,
         action: JobAction,
         state: JobState,
-        mut on_progress: impl FnMut(JobProgress),
+        on_progress: impl FnMut(JobProgress),
     ) -> Result<usize> {
         let directory = directory_for(action, state)?;
         let zk = self.begin_action().await?;
@@ -99,7 +149,18 @@ impl JobStore {
             // The workers take the first jobs, so a purge from the other end meets them only once.
             names.reverse();
         }
+        self.change_in_batches(&zk, action, directory, &names, on_progress)
+            .await
+    }
 
+    async fn change_in_batches(
+        &self,
+        zk: &Handle,
+        action: JobAction,
+        directory: JobDirectory,
+        names: &[String],
+        mut on_progress: impl FnMut(JobProgress),
+    ) -> Result<usize> {
         let mut progress = JobProgress {
             listed: names.len(),
             ..JobProgress::default()
@@ -108,15 +169,15 @@ impl JobStore {
         for names in names.chunks(BATCH_JOBS_MAX) {
             let changes = match (action, directory) {
                 (JobAction::Retry, JobDirectory::Delayed) => {
-                    self.read_retries(&zk, directory, names, 1).await?
+                    self.read_retries(zk, directory, names, 1).await?
                 }
-                (JobAction::Retry, _) => self.read_retries(&zk, directory, names, 0).await?,
+                (JobAction::Retry, _) => self.read_retries(zk, directory, names, 0).await?,
                 (JobAction::Delete, JobDirectory::Ready) => {
-                    self.read_ready_deletions(&zk, names).await?
+                    self.read_ready_deletions(zk, names).await?
                 }
                 (JobAction::Delete, _) => self.to_deletions(directory, names),
             };
-            progress.changed += self.commit_each_possible(&zk, changes).await?;
+            progress.changed += self.commit_each_possible(zk, changes).await?;
             progress.handled += names.len();
             on_progress(progress);
         }

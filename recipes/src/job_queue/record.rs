@@ -73,7 +73,8 @@ pub(super) fn id_of_ready_job(
 }
 
 /// The id of a delayed or dead job. Only its name decides, so a search by id reads no job.
-pub(super) fn id_of_timed_job(name: &str) -> JobId {
+#[must_use]
+pub fn id_of_timed_job(name: &str) -> JobId {
     let stored = parse_job_id_text(name).and_then(|text| text.parse().ok());
     stored.unwrap_or_else(|| JobId::derive_from(name))
 }
