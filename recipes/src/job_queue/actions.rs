@@ -244,7 +244,7 @@ impl JobStore {
         }
         // The server may hide the password hashes in the ACL. A copy without those entries could
         // lock out the workers, so this call fails instead.
-        let acl = zk.with_acl_of(&path).await?.acl().to_vec();
+        let acl = zk.read_complete_acl(&path).await?;
 
         let id = id_of_timed_job(name);
         let mut update = JobUpdate::new(id);

@@ -146,6 +146,12 @@ impl Handle {
         derived_acl::read_acl_for_move(self, item).await
     }
 
+    /// Returns the ACL with which an operator moves an item. Fails if a hidden user would lose any
+    /// permission that a recipe needs, while [`with_acl_of`](Self::with_acl_of) checks only READ.
+    pub async fn read_complete_acl(&self, item: &str) -> Result<Vec<Acl>> {
+        derived_acl::read_complete_acl(self, item).await
+    }
+
     /// Returns a handle with the ACL for znodes below the [recipe's path](Self::for_recipe).
     pub async fn with_derived_acl(&self) -> Result<Self> {
         derived_acl::with_derived_acl(self).await

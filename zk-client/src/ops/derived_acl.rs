@@ -128,6 +128,18 @@ pub(crate) async fn read_acl_for_move(zk: &Handle, item: &str) -> Result<Vec<Acl
     Ok(copy.into_private_acl())
 }
 
+/// See [`Handle::read_complete_acl`].
+pub(crate) async fn read_complete_acl(zk: &Handle, item: &str) -> Result<Vec<Acl>> {
+    let Some(acl) = zk.read_acl(item).await? else {
+        return Ok(zk.acl().to_vec());
+    };
+    let copy = zk.copy_acl(&acl).await?;
+    if !copy.lost_perms.is_empty() || copy.has_other_logins {
+        return Err(hidden_hash_error(item));
+    }
+    Ok(copy.entries)
+}
+
 /// See [`Handle::with_derived_acl`].
 pub(crate) async fn with_derived_acl(zk: &Handle) -> Result<Handle> {
     let Some((source, rule)) = zk.acl_source() else {
