@@ -4,6 +4,7 @@ mod answers;
 mod data;
 mod date;
 mod id;
+mod json;
 mod spinner;
 
 use std::io::{self, Write};
@@ -17,6 +18,7 @@ pub(crate) use answers::{
 pub(crate) use data::{DataEncoding, JsonData, decode_base64};
 pub(crate) use date::{format_date, to_unix_ms};
 pub(crate) use id::HexId;
+pub(crate) use json::to_json_line;
 pub(crate) use spinner::start_spinner;
 
 /// An answer that can be printed.

@@ -159,7 +159,7 @@ pub(crate) enum Verb {
     /// Join a group, or print its members
     #[command(subcommand)]
     Group(GroupVerb),
-    /// Add jobs to a job queue, print them, or retry and delete dead letters
+    /// Add, print, retry or delete the jobs of a job queue, or pause it
     #[command(subcommand)]
     Jobs(JobsVerb),
     /// Print the quotas of a znode and how much of them is used

@@ -1,22 +1,24 @@
-//! Adds jobs to a job queue, shows them, and retries or deletes dead letters.
+//! Adds jobs to a job queue, shows them, retries or deletes them, and pauses the queue.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
-use indicatif::ProgressBar;
+use clap::{Subcommand, ValueEnum};
+use indicatif::ProgressStyle;
 use serde::Serialize;
 use serde_json::json;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 use zk_client::Handle;
 use zk_proto::path::join;
-use zk_recipes::__private::JobDirectory;
-use zk_recipes::JobQueue;
+use zk_recipes::__private::{JobAction, JobDirectory, JobProgress, change_all_jobs};
 use zk_recipes::job_queue::{JobRecord, JobState, JobStats};
+use zk_recipes::{JobId, JobQueue};
 
 use crate::error::{CliError, Result, print_notice};
-use crate::output::{Printable, Printer, TextOrJson, format_date, start_spinner, to_unix_ms};
+use crate::output::{
+    Printable, Printer, TextOrJson, format_date, start_spinner, to_json_line, to_unix_ms,
+};
 use crate::parse::parse_duration;
 use crate::session::CliSession;
 
@@ -26,7 +28,7 @@ type RawJobQueue = JobQueue<Box<RawValue>>;
 /// The commands for job queues.
 #[derive(Debug, Subcommand)]
 pub(crate) enum JobsVerb {
-    /// Add a job
+    /// Add a job, and print its id
     Put {
         /// Make the job ready after this time
         #[arg(long, value_parser = parse_duration, value_name = "D")]
@@ -37,12 +39,12 @@ pub(crate) enum JobsVerb {
         #[arg(allow_negative_numbers = true, value_name = "JSON")]
         args: String,
     },
-    /// Print the number of jobs in each state, and the age of the oldest ready job
+    /// Print the number of jobs in each state, the age of the oldest ready job, and any pause
     Stats {
         /// The job queue
         path: String,
     },
-    /// Print the name, state, time, failed attempts, arguments and last error of each job
+    /// Print the id, state, time, failed attempts, arguments and last error of each job
     #[command(after_help = "\
 The time shows when a ready or running job became ready, when a delayed job is due, or when a dead \
 letter died. The earliest job of each state comes first.")]
@@ -56,10 +58,52 @@ letter died. The earliest job of each state comes first.")]
         /// The job queue
         path: String,
     },
-    /// Make dead letters ready again, reset their count of attempts, and print their names
-    Retry(DeadLetterArgs),
-    /// Delete dead letters, and print their names
-    Delete(DeadLetterArgs),
+    /// Make delayed jobs or dead letters ready now
+    #[command(after_help = "\
+A delayed job keeps its count of failed attempts, and a dead letter gets all its attempts again. \
+With --all --state delayed, only the jobs that have failed become ready, so a job that was added \
+for a later time stays.")]
+    Retry {
+        /// Retry all jobs that are in the state when the command starts, and print their number
+        #[arg(long, requires = "state", conflicts_with = "ids")]
+        all: bool,
+        /// The state for --all
+        #[arg(long, requires = "all", conflicts_with = "ids")]
+        state: Option<RetryStateArg>,
+        /// The job queue
+        path: String,
+        /// The ids of the jobs, from `zk jobs put` or `zk jobs list`
+        #[arg(required_unless_present = "all", value_parser = parse_job_id, value_name = "ID")]
+        ids: Vec<JobId>,
+    },
+    /// Delete delayed jobs or dead letters by their ids
+    #[command(after_help = "To delete all jobs in a state, use zk jobs purge.")]
+    Delete {
+        /// The job queue
+        path: String,
+        /// The ids of the jobs, from `zk jobs put` or `zk jobs list`
+        #[arg(required = true, value_parser = parse_job_id, value_name = "ID")]
+        ids: Vec<JobId>,
+    },
+    /// Delete all jobs that are in a state when the command starts, and print their number
+    #[command(after_help = "A ready job stays if a worker has claimed it or has begun it.")]
+    Purge {
+        /// The state whose jobs are deleted
+        #[arg(long)]
+        state: PurgeStateArg,
+        /// The job queue
+        path: String,
+    },
+    /// Let no worker begin a job; running jobs finish, and producers can still add jobs
+    Pause {
+        /// The job queue
+        path: String,
+    },
+    /// End a pause
+    Resume {
+        /// The job queue
+        path: String,
+    },
 }
 
 /// The state of a job.
@@ -71,25 +115,28 @@ pub(crate) enum JobStateArg {
     Dead,
 }
 
-/// The dead letters that a command changes.
-#[derive(Debug, Args)]
-pub(crate) struct DeadLetterArgs {
-    /// All jobs that are dead when the command starts
-    #[arg(long, conflicts_with = "names")]
-    all: bool,
-    /// The job queue
-    path: String,
-    /// The names of the dead letters, from `zk jobs list --state dead`
-    #[arg(required_unless_present = "all", value_name = "NAME")]
-    names: Vec<String>,
+/// A state whose jobs can be retried.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum RetryStateArg {
+    Delayed,
+    Dead,
+}
+
+/// A state whose jobs can be purged.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(crate) enum PurgeStateArg {
+    Ready,
+    Delayed,
+    Dead,
 }
 
 pub(super) async fn run_jobs_verb(session: &CliSession, out: Printer, verb: JobsVerb) -> Result {
     let zk = session.chroot_handle();
     match verb {
         JobsVerb::Put { delay, path, args } => {
-            put_job(&RawJobQueue::new(zk, &*path), args, delay).await?;
-            Ok(out.print_if_json(json!({ "queue": path }))?)
+            let id = put_job(&RawJobQueue::new(zk, &*path), args, delay).await?;
+            let (json, text) = (json!({ "id": id, "queue": path }), id.to_string());
+            Ok(out.print(&TextOrJson { json, text })?)
         }
         JobsVerb::Stats { path } => {
             let queue = open_existing_queue(zk, &path).await?;
@@ -99,22 +146,45 @@ pub(super) async fn run_jobs_verb(session: &CliSession, out: Printer, verb: Jobs
             let queue = open_existing_queue(zk, &path).await?;
             print_jobs(out, &queue, state, limit).await
         }
-        JobsVerb::Retry(args) => {
-            let queue = open_existing_queue(zk, &args.path).await?;
-            let names = select_dead_letters(zk, args).await?;
-            let retry = async |name: &str| queue.retry_dead(name).await;
-            change_dead_letters(out, &names, "retried", retry).await
+        JobsVerb::Retry {
+            state, path, ids, ..
+        } => {
+            let state = match state {
+                Some(RetryStateArg::Delayed) => JobState::Delayed,
+                Some(RetryStateArg::Dead) => JobState::Dead,
+                None => return change_by_ids(zk, out, &path, JobAction::Retry, ids).await,
+            };
+            change_all(zk, out, &path, JobAction::Retry, state).await
         }
-        JobsVerb::Delete(args) => {
-            let queue = open_existing_queue(zk, &args.path).await?;
-            let names = select_dead_letters(zk, args).await?;
-            let delete = async |name: &str| queue.delete_dead(name).await;
-            change_dead_letters(out, &names, "deleted", delete).await
+        JobsVerb::Delete { path, ids } => {
+            change_by_ids(zk, out, &path, JobAction::Delete, ids).await
+        }
+        JobsVerb::Purge { state, path } => {
+            let state = match state {
+                PurgeStateArg::Ready => JobState::Ready,
+                PurgeStateArg::Delayed => JobState::Delayed,
+                PurgeStateArg::Dead => JobState::Dead,
+            };
+            change_all(zk, out, &path, JobAction::Delete, state).await
+        }
+        JobsVerb::Pause { path } => {
+            open_existing_queue(zk, &path).await?.pause().await?;
+            Ok(out.print_if_json(json!({ "queue": path, "paused": true }))?)
+        }
+        JobsVerb::Resume { path } => {
+            open_existing_queue(zk, &path).await?.resume().await?;
+            Ok(out.print_if_json(json!({ "queue": path, "paused": false }))?)
         }
     }
 }
 
-async fn put_job(queue: &RawJobQueue, args: String, delay: Option<Duration>) -> Result {
+fn parse_job_id(text: &str) -> std::result::Result<JobId, &'static str> {
+    text.parse().or(Err(
+        "expected the id of a job, as in the first column of zk jobs list",
+    ))
+}
+
+async fn put_job(queue: &RawJobQueue, args: String, delay: Option<Duration>) -> Result<JobId> {
     let args = RawValue::from_string(args).map_err(|error| {
         let hint = r#"write a text as '"text"'"#;
         CliError::Usage(format!("the arguments are not JSON: {error}; {hint}"))
@@ -145,6 +215,7 @@ fn print_stats(out: Printer, stats: &JobStats) -> Result {
         delayed,
         dead,
         oldest_ready_age,
+        is_paused,
         ..
     } = stats;
     let mut text = format!("ready\t{ready}\nrunning\t{running}\ndelayed\t{delayed}\ndead\t{dead}");
@@ -152,12 +223,16 @@ fn print_stats(out: Printer, stats: &JobStats) -> Result {
         let age = humantime::format_duration(Duration::from_secs(age.as_secs()));
         text.push_str(&format!("\nthe oldest ready job has waited for {age}"));
     }
+    if *is_paused {
+        text.push_str("\nthe queue is paused; no job begins until you run zk jobs resume");
+    }
     let json = json!({
         "ready": ready,
         "running": running,
         "delayed": delayed,
         "dead": dead,
         "oldest_ready_age_ms": oldest_ready_age.map(|age| age.as_millis()),
+        "paused": is_paused,
     });
     Ok(out.print(&TextOrJson { json, text })?)
 }
@@ -198,51 +273,99 @@ async fn print_jobs(
     Ok(())
 }
 
-/// Returns the names of the chosen dead letters, the oldest first. An unknown name is an error
-/// before any change. The directory is listed once, so `--all` ends even if retried jobs die again.
-async fn select_dead_letters(zk: &Handle, args: DeadLetterArgs) -> Result<BTreeSet<String>> {
-    let DeadLetterArgs { all, path, names } = args;
-    let pages = zk.child_pages(join(&path, JobDirectory::Dead.name()));
-    let children = pages.names().optional().await?;
-    let dead = BTreeSet::from_iter(children.into_iter().flat_map(|children| children.names));
-    if all {
-        return Ok(dead);
+/// Prints for each id whether its job has changed. An unknown id does not stop the others, because
+/// a job can become ready at any time.
+async fn change_by_ids(
+    zk: &Handle,
+    out: Printer,
+    path: &str,
+    action: JobAction,
+    mut ids: Vec<JobId>,
+) -> Result {
+    let queue = open_existing_queue(zk, path).await?;
+    let mut seen = BTreeSet::new();
+    ids.retain(|id| seen.insert(*id));
+    let verb = to_past_tense(action);
+    let mut missing = 0;
+    for id in &ids {
+        let is_changed = match action {
+            JobAction::Retry => queue.retry(*id).await?,
+            JobAction::Delete => queue.delete(*id).await?,
+        };
+        missing += usize::from(!is_changed);
+        out.print(&TextOrJson {
+            json: json!({ "id": id, verb: is_changed }),
+            text: format!("{id}\t{}", if is_changed { verb } else { "not found" }),
+        })?;
     }
-    match names.iter().find(|name| !dead.contains(*name)) {
-        Some(name) => Err(CliError::InvalidData(format!(
-            "there is no dead letter {name}, so nothing was changed; list the names: zk jobs list \
-             {path} --state dead"
+    match missing {
+        0 => Ok(()),
+        _ => Err(CliError::InvalidData(format!(
+            "found no delayed or dead job for {missing} of {} ids; such a job may be ready, \
+             running or done; list the jobs: zk jobs list {path}",
+            ids.len()
         ))),
-        None => Ok(BTreeSet::from_iter(names)),
     }
 }
 
-/// Calls `change` for each dead letter, and prints its name. `json_field` names the change.
-async fn change_dead_letters(
+/// Changes all jobs in a state, and prints their number.
+async fn change_all(
+    zk: &Handle,
     out: Printer,
-    names: &BTreeSet<String>,
-    json_field: &str,
-    change: impl AsyncFn(&str) -> zk_recipes::Result<bool>,
+    path: &str,
+    action: JobAction,
+    state: JobState,
 ) -> Result {
-    // The bar is drawn to standard error, and only if that is a terminal.
-    let bar = ProgressBar::new(names.len() as u64);
-    for name in names {
-        let is_changed = change(name).await?;
-        if is_changed {
-            let (json, text) = (json!({ json_field: name }), name.clone());
-            bar.suspend(|| out.print(&TextOrJson { json, text }))?;
-        } else {
-            let notice = format!("another client has already retried or deleted {name}");
-            bar.suspend(|| print_notice(out.is_json(), format_args!("{notice}")));
-        }
-        bar.inc(1);
+    let queue = open_existing_queue(zk, path).await?;
+    let verb = to_past_tense(action);
+    let bar = start_spinner(format!("listing the {state} jobs"));
+    let style = ProgressStyle::with_template("{wide_bar} {pos}/{len} jobs ({eta} left)");
+    let style = style.expect("the template is valid");
+    let mut progress = JobProgress::default();
+    let on_progress = |next: JobProgress| {
+        progress = next;
+        bar.set_length(next.listed as u64);
+        bar.set_position(next.handled as u64);
+        bar.set_style(style.clone());
+    };
+    let result = change_all_jobs(&queue, action, state, on_progress).await;
+    bar.finish_and_clear();
+
+    let JobProgress {
+        listed, changed, ..
+    } = progress;
+    let summary = format!("{changed} of {listed} {state} jobs");
+    if result.is_err() && listed > 0 {
+        let advice = "remove the cause of the error, and run the command again";
+        print_notice(
+            out.is_json(),
+            format_args!("{verb} at least {summary}; {advice}"),
+        );
     }
-    Ok(())
+    result?;
+    let reason = match (action, state) {
+        _ if changed == listed => "",
+        (JobAction::Retry, JobState::Delayed) => "; the others have never failed, or have moved",
+        (_, JobState::Ready) => "; the others have begun",
+        _ => "; another client has moved or deleted the others",
+    };
+    Ok(out.print(&TextOrJson {
+        json: json!({ verb: changed, "listed": listed, "state": state.to_string() }),
+        text: format!("{verb} {summary}{reason}"),
+    })?)
+}
+
+const fn to_past_tense(action: JobAction) -> &'static str {
+    match action {
+        JobAction::Retry => "retried",
+        JobAction::Delete => "deleted",
+    }
 }
 
 /// A job in a list. Both formats have one line.
 #[derive(Debug, Serialize)]
 struct JobOutput {
+    id: JobId,
     name: String,
     state: String,
     time_ms: i64,
@@ -261,6 +384,7 @@ struct FailureOutput {
 impl JobOutput {
     fn new(state: JobState, job: JobRecord) -> Self {
         Self {
+            id: job.id,
             name: job.name,
             state: state.to_string(),
             time_ms: to_unix_ms(job.time),
@@ -278,30 +402,20 @@ impl JobOutput {
 impl Printable for JobOutput {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         let Self {
-            name,
+            id,
             state,
             attempts,
             args,
             ..
         } = self;
         let time = format_date(self.time_ms);
-        write!(out, "{name}\t{state}\t{time}\t{attempts} failed\t{args}")?;
+        write!(out, "{id}\t{state}\t{time}\t{attempts} failed\t{args}")?;
         if let Some(FailureOutput { message, host, .. }) = &self.last_error {
             let host = escape_controls(host.as_deref().unwrap_or("(unknown host)"));
             write!(out, "\t{host}: {}", escape_controls(message))?;
         }
         writeln!(out)
     }
-}
-
-/// Returns JSON without line ends and tabs. Data that is not JSON becomes a JSON string.
-fn to_json_line(data: &str) -> Box<RawValue> {
-    let line = match serde_json::from_str::<&RawValue>(data) {
-        // Valid JSON has these characters only between its tokens.
-        Ok(json) => RawValue::from_string(json.get().replace(['\n', '\r', '\t'], " ")),
-        Err(_) => to_raw_value(data),
-    };
-    line.expect("both arms produce valid JSON")
 }
 
 /// An error can quote any text, which must neither end the line nor control the terminal.

@@ -7,12 +7,13 @@ use serde_json::{Value, json};
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::Client;
 use zk_recipes::job_queue::{JobState, JobStats};
-use zk_recipes::{Job, JobError, JobQueue};
+use zk_recipes::{Job, JobError, JobId, JobQueue};
 use zk_testkit::TestServer;
 
 use crate::{expect_output, run_zk, run_zk_with_args, with_hang_timeout};
 
 const PATH: &str = "/jobs";
+const UNKNOWN_ID: &str = "0b8e6c2a-5d0f-4c57-9a43-7f1e2d3c4b5a";
 
 /// Starts a worker that never finishes the job `"slow"`, and makes each other job a dead letter.
 fn spawn_failing_worker(zk: &Client) -> AbortOnDropHandle<zk_recipes::Result<()>> {
@@ -36,18 +37,15 @@ async fn wait_for_stats(queue: &JobQueue<Value>, is_reached: impl Fn(&JobStats) 
     .await;
 }
 
-/// Lets the jobs `0..count` die, and returns their names, the oldest first. No worker remains.
-async fn create_dead_letters(zk: &Client, count: usize) -> (JobQueue<Value>, Vec<String>) {
+/// Lets the jobs `0..count` die, and returns their ids. No worker remains.
+async fn create_dead_letters(zk: &Client, count: usize) -> (JobQueue<Value>, Vec<JobId>) {
     let queue = JobQueue::new(zk, PATH);
     let jobs = Vec::from_iter((0..count).map(Value::from));
-    queue.put_all(&jobs).await.unwrap();
+    let ids = queue.put_all(&jobs).await.unwrap();
     let fail = |_| async { Err(JobError::permanent("no")) };
     let all_dead = wait_for_stats(&queue, |stats| stats.dead == count);
     queue.run(all_dead, fail).await.unwrap();
-    let dead = queue.list(JobState::Dead, count).await.unwrap();
-    let mut names = Vec::from_iter(dead.into_iter().map(|job| job.name));
-    names.sort_unstable();
-    (queue, names)
+    (queue, ids)
 }
 
 #[tokio::test]
@@ -56,9 +54,9 @@ async fn the_arguments_of_a_job_keep_their_bytes() {
     let zk = server.client().await.unwrap();
     let args = "{\"z\": 1.10,\n\"a\": 123456789012345678901234567890}";
     let put = run_zk_with_args(&server, &["jobs", "put", PATH, args]).await;
-    assert_eq!(put.text(), "");
+    let id: JobId = put.text().trim_end().parse().unwrap();
     let job = zk.get("/jobs/ready/qn-0000000000").await.unwrap();
-    assert_eq!(job.data, format!("{{\"args\":{args}}}"));
+    assert_eq!(job.data, format!(r#"{{"id":"{id}","args":{args}}}"#));
     for line in ["jobs list /jobs", "jobs list /jobs --json"] {
         let list = run_zk(&server, line).await;
         let text = list.text();
@@ -74,8 +72,10 @@ async fn jobs_are_counted_and_listed_with_their_errors() {
     let server = TestServer::start().await.unwrap();
     let zk = server.client().await.unwrap();
     let queue = JobQueue::new(&zk, PATH);
+    let mut ids = Vec::new();
     for job in ["-1", r#""slow""#, "2 --delay 1h"] {
-        expect_output(&server, &format!("jobs put /jobs {job}"), "").await;
+        let put = run_zk(&server, &format!("jobs put /jobs {job} --json")).await;
+        ids.push(put.json()[0]["id"].as_str().unwrap().to_owned());
     }
     let stats = run_zk(&server, "jobs stats /jobs --json").await.json();
     assert_eq!(stats[0]["ready"], 2);
@@ -93,10 +93,11 @@ async fn jobs_are_counted_and_listed_with_their_errors() {
     );
 
     let list = run_zk(&server, "jobs list /jobs --state dead").await;
-    let name = jobs[2]["name"].as_str().unwrap();
+    let id = &ids[0];
+    assert_eq!(jobs[2]["id"], **id);
     let host = jobs[2]["last_error"]["host"].as_str().unwrap();
     let (text, error) = (list.text(), r"no route\nto \u{1b}[31mhost");
-    assert!(text.starts_with(&format!("{name}\tdead\t")), "{text}");
+    assert!(text.starts_with(&format!("{id}\tdead\t")), "{text}");
     let end = format!("\t1 failed\t-1\t{host}: {error}\n");
     assert!(text.ends_with(&end), "{text}");
 }
@@ -128,41 +129,62 @@ async fn a_list_says_when_it_is_cut() {
 #[tokio::test]
 async fn a_mistyped_path_does_not_look_like_an_empty_queue() {
     let server = TestServer::start().await.unwrap();
-    for verb in ["stats", "list", "retry --all", "delete --all"] {
-        let refused = run_zk(&server, &format!("jobs {verb} /typo")).await;
+    for line in [
+        "stats /typo",
+        "list /typo",
+        "retry /typo --all --state dead",
+        &format!("delete /typo {UNKNOWN_ID}"),
+        "purge /typo --state ready",
+        "pause /typo",
+        "resume /typo",
+    ] {
+        let refused = run_zk(&server, &format!("jobs {line}")).await;
         refused.assert_exit(1, "there is no job queue at /typo");
     }
 }
 
 #[tokio::test]
-async fn dead_letters_are_retried_or_deleted_only_if_all_names_exist() {
+async fn an_unclear_choice_of_jobs_is_refused() {
     let server = TestServer::start().await.unwrap();
-    let (queue, names) = create_dead_letters(&server.client().await.unwrap(), 4).await;
-    let [first, second, third, fourth] = &names[..] else {
-        panic!("{names:?}");
-    };
-    let count_ready_and_dead = async || {
-        let stats = queue.stats().await.unwrap();
-        (stats.ready, stats.dead)
-    };
-    for verb in ["retry", "delete"] {
-        let unknown = run_zk(&server, &format!("jobs {verb} /jobs {first} typo")).await;
-        unknown.assert_exit(1, "there is no dead letter typo");
-        let no_choice = run_zk(&server, &format!("jobs {verb} /jobs")).await;
-        no_choice.assert_exit(2, "NAME");
-        let both = run_zk(&server, &format!("jobs {verb} /jobs {first} --all")).await;
-        both.assert_exit(2, "--all");
+    for (line, message) in [
+        ("retry /jobs", "<ID>"),
+        ("retry /jobs --all", "--state"),
+        ("retry /jobs --state dead", "--all"),
+        ("retry /jobs --all --state ready", "delayed, dead"),
+        (&format!("retry /jobs {UNKNOWN_ID} --state dead"), "--state"),
+        ("delete /jobs", "<ID>"),
+        ("delete /jobs qn-0000000001", "first column of zk jobs list"),
+        ("purge /jobs", "--state"),
+        ("purge /jobs --state running", "ready, delayed, dead"),
+    ] {
+        let refused = run_zk(&server, &format!("jobs {line}")).await;
+        refused.assert_exit(2, message);
     }
-    assert_eq!(count_ready_and_dead().await, (0, 4));
+}
 
-    let retry = run_zk(&server, &format!("jobs retry /jobs {third} {third} --json")).await;
-    assert_eq!(retry.json(), [json!({ "retried": third })]);
-    assert_eq!(count_ready_and_dead().await, (1, 3));
-    let delete = run_zk(&server, &format!("jobs delete /jobs {second} --json")).await;
-    assert_eq!(delete.json(), [json!({ "deleted": second })]);
-    let rest = format!("{first}\n{fourth}\n");
-    expect_output(&server, "jobs delete /jobs --all", &rest).await;
-    assert_eq!(count_ready_and_dead().await, (1, 0));
+/// Returns the numbers of ready, delayed and dead jobs.
+async fn count_jobs(queue: &JobQueue<Value>) -> [usize; 3] {
+    let stats = queue.stats().await.unwrap();
+    [stats.ready, stats.delayed, stats.dead]
+}
+
+#[tokio::test]
+async fn each_id_gets_an_answer_and_an_unknown_id_fails_the_command() {
+    let server = TestServer::start().await.unwrap();
+    let (queue, ids) = create_dead_letters(&server.client().await.unwrap(), 2).await;
+    let (first, second) = (ids[0], ids[1]);
+    let put = run_zk(&server, "jobs put /jobs 7 --delay 1h").await;
+    let delayed = put.text().trim_end();
+
+    let retry = run_zk(&server, &format!("jobs retry /jobs {first} {first} --json")).await;
+    assert_eq!(retry.json(), [json!({ "id": first, "retried": true })]);
+    assert_eq!(count_jobs(&queue).await, [1, 1, 1]);
+    let line = format!("jobs delete /jobs {second} {first} {delayed}");
+    let delete = run_zk(&server, &line).await;
+    delete.assert_exit(1, "no delayed or dead job for 1 of 3 ids");
+    let answers = format!("{second}\tdeleted\n{first}\tnot found\n{delayed}\tdeleted\n");
+    assert_eq!(delete.out, answers);
+    assert_eq!(count_jobs(&queue).await, [1, 0, 0]);
 }
 
 #[tokio::test]
@@ -170,11 +192,62 @@ async fn retrying_all_dead_letters_ends_although_they_die_again() {
     const COUNT: usize = 30;
     let server = TestServer::start().await.unwrap();
     let zk = server.client().await.unwrap();
-    let (queue, names) = create_dead_letters(&zk, COUNT).await;
+    let (queue, ids) = create_dead_letters(&zk, COUNT).await;
     let _worker = spawn_failing_worker(&zk);
-    let retry = run_zk(&server, "jobs retry /jobs --all").await;
-    assert_eq!(Vec::from_iter(retry.text().lines()), names);
+    let summary = "retried 30 of 30 dead jobs\n";
+    expect_output(&server, "jobs retry /jobs --all --state dead", summary).await;
     wait_for_stats(&queue, |stats| stats.dead == COUNT).await;
     let dead = queue.list(JobState::Dead, COUNT).await.unwrap();
-    assert!(dead.iter().all(|job| !names.contains(&job.name)));
+    assert!(dead.iter().all(|job| ids.contains(&job.id)));
+}
+
+#[tokio::test]
+async fn a_call_for_all_jobs_changes_one_state_and_prints_the_count() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    let (queue, _) = create_dead_letters(&zk, 2).await;
+    run_zk(&server, "jobs put /jobs 7 --delay 1h").await.text();
+    let failed = r#"{"args":8,"attempts":1}"#;
+    zk.create("/jobs/delayed/4000000000000-a", failed)
+        .await
+        .unwrap();
+
+    let summary = "retried 1 of 2 delayed jobs; the others have never failed, or have moved\n";
+    expect_output(&server, "jobs retry /jobs --all --state delayed", summary).await;
+    for (state, count, rest) in [
+        ("ready", 1, [0, 1, 2]),
+        ("delayed", 1, [0, 0, 2]),
+        ("dead", 2, [0, 0, 0]),
+    ] {
+        let purge = run_zk(&server, &format!("jobs purge /jobs --state {state} --json")).await;
+        let expected = json!({ "deleted": count, "listed": count, "state": state });
+        assert_eq!(purge.json(), [expected]);
+        assert_eq!(count_jobs(&queue).await, rest);
+    }
+}
+
+#[tokio::test]
+async fn a_job_stays_if_its_retry_would_take_rights_from_the_workers() {
+    let server = TestServer::start().await.unwrap();
+    run_zk(&server, "jobs put /jobs 7 --delay 1h").await.text();
+    let job = r#"/jobs/delayed/4000000000000-a {"args":8,"attempts":1}"#;
+    let create = format!("create {job} digest:worker:hash:cdrwa,world:anyone:r");
+    run_zk(&server, &create).await.text();
+    let refused = run_zk(&server, "jobs retry /jobs --all --state delayed").await;
+    refused.assert_exit(1, "Insufficient permission");
+    refused.assert_exit(1, "retried at least 0 of 2 delayed jobs");
+    expect_output(&server, "ls /jobs/ready", "[]\n").await;
+}
+
+#[tokio::test]
+async fn the_numbers_show_a_pause() {
+    let server = TestServer::start().await.unwrap();
+    run_zk(&server, "jobs put /jobs 7 --delay 1h").await.text();
+    for (verb, is_paused) in [("pause", true), ("resume", false)] {
+        expect_output(&server, &format!("jobs {verb} /jobs"), "").await;
+        let stats = run_zk(&server, "jobs stats /jobs").await;
+        assert_eq!(stats.text().contains("the queue is paused"), is_paused);
+        let stats = run_zk(&server, "jobs stats /jobs --json").await.json();
+        assert_eq!(stats[0]["paused"], is_paused);
+    }
 }
