@@ -253,13 +253,13 @@ impl Printable for MessageOutput {
 /// An answer whose text and JSON are given separately.
 #[derive(Debug, Serialize)]
 #[serde(transparent)]
-pub(crate) struct TextOrJson {
-    pub(crate) json: serde_json::Value,
+pub(crate) struct TextOrJson<J = serde_json::Value> {
+    pub(crate) json: J,
     #[serde(skip)]
     pub(crate) text: String,
 }
 
-impl Printable for TextOrJson {
+impl<J: Serialize> Printable for TextOrJson<J> {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "{}", self.text)
     }

@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
+use serde_json::value::RawValue;
 use zk_recipes::cache::{CachedNode, Change};
 use zk_recipes::config::{Revision, RevisionId};
 use zk_recipes::queue::{QueueFormat, QueueOptions};
@@ -14,9 +16,12 @@ use zk_recipes::{
 };
 
 use crate::error::{CliError, Result};
-use crate::output::{Printer, TextOrJson, format_date, to_unix_ms};
+use crate::output::{Printer, TextOrJson, format_date, to_json_line, to_unix_ms};
 use crate::parse::parse_duration;
 use crate::session::CliSession;
+
+/// A user's JSON, which keeps its bytes. A `Value` would round long numbers.
+type RawJson = Box<RawValue>;
 
 /// The commands for queues.
 #[derive(Debug, Subcommand)]
@@ -288,14 +293,14 @@ pub(super) async fn run_config_verb(
     out: Printer,
     verb: ConfigVerb,
 ) -> Result {
-    let store = |path| ConfigStore::<Value>::new(session.chroot_handle(), path);
+    let store = |path| ConfigStore::<RawJson>::new(session.chroot_handle(), path);
     match verb {
         ConfigVerb::Get {
             revision: true,
             path,
         } => print_with_revision(out, &store(path)).await,
         ConfigVerb::Get { path, .. } => match store(path.clone()).get().await? {
-            Some(value) => print_json(out, value),
+            Some(value) => print_json(out, &value),
             None => Err(CliError::NodeMissing(path)),
         },
         ConfigVerb::Set {
@@ -316,32 +321,20 @@ pub(super) async fn run_config_verb(
             Ok(out.print_if_json(json!({ "config": path }))?)
         }
         ConfigVerb::Watch { path } => {
-            let config = Config::<Value>::new(session.chroot_handle(), path);
+            let config = Config::<RawJson>::new(session.chroot_handle(), path);
             // Fail now if a permission is missing. The stream would keep waiting for it.
             if let Err(error @ zk_recipes::Error::Client(_)) = config.ready().await {
                 return Err(error.into());
             }
             let mut values = config.values();
             while let Some(value) = values.next().await {
-                print_json(out, Value::clone(&*value?))?;
+                print_json(out, &value?)?;
             }
             Ok(())
         }
         ConfigVerb::History { path } => {
             for revision in store(path).history().await? {
-                let Revision {
-                    number,
-                    time,
-                    value,
-                    data,
-                    ..
-                } = revision;
-                let value = value.unwrap_or_else(|_| String::from_utf8_lossy(&data).into());
-                let ms = to_unix_ms(time);
-                out.print(&TextOrJson {
-                    text: format!("{number}\t{}\t{value}", format_date(ms)),
-                    json: json!({ "number": number, "time_ms": ms, "value": value }),
-                })?;
+                print_revision(out, &revision)?;
             }
             Ok(())
         }
@@ -463,7 +456,7 @@ pub(super) async fn discover_services(
     base: String,
     service: Option<String>,
 ) -> Result {
-    let registry = Registry::<Value>::new(session.chroot_handle(), base);
+    let registry = Registry::<RawJson>::new(session.chroot_handle(), base);
     let Some(service) = service else {
         for name in registry.services().await? {
             out.print(&TextOrJson {
@@ -481,7 +474,7 @@ pub(super) async fn discover_services(
         let port = port.map_or_else(|| "-".to_owned(), |port| port.to_string());
         out.print(&TextOrJson {
             text: format!("{id}\t{address}:{port}"),
-            json: serde_json::to_value(&instance).map_err(anyhow::Error::from)?,
+            json: to_json_line(&serde_json::to_string(&instance).map_err(anyhow::Error::from)?),
         })?;
     }
     Ok(())
@@ -496,16 +489,42 @@ fn print_text(out: Printer, what: &str, data: &[u8]) -> Result {
 }
 
 /// A missing value is no error here, because its revision is the condition for a first value.
-async fn print_with_revision(out: Printer, store: &ConfigStore<Value>) -> Result {
+async fn print_with_revision(out: Printer, store: &ConfigStore<RawJson>) -> Result {
+    #[derive(Serialize)]
+    struct ValueOutput {
+        revision: String,
+        value: Option<RawJson>,
+    }
     let (value, revision) = store.get_with_revision().await?;
-    let text = value.as_ref().map(Value::to_string).unwrap_or_default();
+    let value = value.map(|value| to_json_line(value.get()));
+    let revision = revision.to_string();
     Ok(out.print(&TextOrJson {
-        text: format!("{revision}\t{text}"),
-        json: json!({ "revision": revision.to_string(), "value": value }),
+        text: format!("{revision}\t{}", value.as_deref().map_or("", RawValue::get)),
+        json: ValueOutput { revision, value },
     })?)
 }
 
-fn print_json(out: Printer, json: Value) -> Result {
+fn print_revision(out: Printer, revision: &Revision<RawJson>) -> Result {
+    #[derive(Serialize)]
+    struct RevisionOutput {
+        number: i32,
+        time_ms: i64,
+        value: RawJson,
+    }
+    let (number, time_ms) = (revision.number, to_unix_ms(revision.time));
+    let value = to_json_line(&String::from_utf8_lossy(&revision.data));
+    Ok(out.print(&TextOrJson {
+        text: format!("{number}\t{}\t{value}", format_date(time_ms)),
+        json: RevisionOutput {
+            number,
+            time_ms,
+            value,
+        },
+    })?)
+}
+
+fn print_json(out: Printer, json: &RawValue) -> Result {
+    let json = to_json_line(json.get());
     let text = json.to_string();
     Ok(out.print(&TextOrJson { json, text })?)
 }

@@ -69,6 +69,31 @@ async fn configuration_is_published_watched_and_rolled_back() {
 }
 
 #[tokio::test]
+async fn numbers_in_json_keep_their_digits() {
+    const NUMBERS: &str = "[123456789012345678901234567890,0.1234567890123456789012,1.10]";
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    expect_output(&server, &format!("config set /c {NUMBERS}"), "").await;
+    assert_eq!(zk.get("/c").await.unwrap().data, NUMBERS);
+    let instance = format!("{{\"name\":\"web\",\"id\":\"1\",\"payload\":[\n{NUMBERS}]}}");
+    zk.ensure("/services/web").await.unwrap();
+    zk.create("/services/web/1", instance).await.unwrap();
+    for line in [
+        "config get /c",
+        "config get /c --json",
+        "config get /c --revision",
+        "config get /c --revision --json",
+        "config history /c",
+        "config history /c --json",
+        "discover /services web --json",
+    ] {
+        let run = run_zk(&server, line).await;
+        assert!(run.text().contains(NUMBERS), "zk {line}: {}", run.out);
+        assert_eq!(run.out.lines().count(), 1, "zk {line}: {}", run.out);
+    }
+}
+
+#[tokio::test]
 async fn only_one_editor_can_replace_a_revision() {
     let server = TestServer::start().await.unwrap();
     for (old, new) in [("\n", "1"), ("1\n", "2")] {
