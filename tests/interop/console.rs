@@ -4,7 +4,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::sync::Notify;
 use zk_client::Client;
 use zk_proto::quorum::ServerState;
 use zk_recipes::{ConfigStore, Group, JobError, JobQueue, LeaderLatch, LockOptions, Mutex, Queue};
@@ -37,15 +36,17 @@ async fn start_ensemble(dir: &Path, whitelist: &str) -> Vec<RunningServer> {
 async fn fill_job_queue(zk: &Client) {
     let queue = JobQueue::new(zk, "/app/webhooks");
     let job = |order: u32| json!({ "order": order, "url": "https://shop.example/hooks/paid" });
-    for order in [17, 18] {
+    for (order, dead) in [(17, 1), (18, 2)] {
         queue.put(&job(order)).await.unwrap();
-        let has_begun = Notify::new();
-        let fail = |_| {
-            has_begun.notify_one();
-            let error = "shop.example has answered with status 410: <h1>This shop is closed</h1>";
-            async move { Err(JobError::permanent(error)) }
+        let error = "shop.example has answered with status 410: <h1>This shop is closed</h1>";
+        let fail = |_| async move { Err(JobError::permanent(error)) };
+        // A job that fails during the worker's shutdown would stay ready.
+        let has_died = async {
+            while queue.stats().await.unwrap().dead < dead {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
         };
-        queue.run(has_begun.notified(), fail).await.unwrap();
+        queue.run(has_died, fail).await.unwrap();
     }
     let hour = Duration::from_secs(3600);
     queue.put_after(hour, &job(19)).await.unwrap();
