@@ -230,17 +230,45 @@ def confirm(tour, button, question):
 
 
 def act_on_job_queue(tour):
-    """Reads the error of two dead letters, retries the first, and deletes the second."""
+    """Pauses a queue, retries and deletes single jobs, and retries and purges whole states."""
+    def press(label):
+        tour.browser.find_element(By.CSS_SELECTOR, f"[aria-label='{label}']").click()
+
+    def change_all(label, question, result):
+        press(f"{label} jobs of /app/webhooks")
+        tour.wait_for(question)
+        tour.browser.find_element(By.CSS_SELECTOR, "dialog .main").click()
+        tour.wait_for(f"Finished. {result}.")
+        tour.wait_for_focus("Close")
+        tour.keep("jobs-finished")
+        tour.click("Close")
+
     tour.wait_for("1 ready · 0 running · 1 delayed · 2 dead · the oldest ready job arrived")
     assert "/app/webhooks/" not in tour.text()
     tour.click("/app/webhooks")
     tour.wait_for("Dead letters", "Ready jobs", "Delayed jobs", '"order":17', "status 410: <h1>This shop is closed</h1>")
+    first, second, _, reminder = [cell.text for cell in tour.browser.find_elements(By.CSS_SELECTOR, ".jobs td.id")]
+    confirm(tour, "Pause", ["no other job begins until you resume the queue."])
+    tour.wait_for("Paused · 1 ready")
     tour.keep("jobs")
-    confirm(tour, "Retry", ["gets all its attempts again."])
-    tour.wait_for("2 ready · 0 running · 1 delayed · 1 dead")
-    confirm(tour, "Delete", ["/app/webhooks/dead/", "This cannot be undone."])
-    tour.wait_for("2 ready · 0 running · 1 delayed · 0 dead", '"order":17')
+
+    press(f"Delete: {second}")
+    tour.wait_for(f"Delete the job {second}? This cannot be undone.")
+    tour.browser.find_element(By.CSS_SELECTOR, "dialog .main").click()
+    tour.wait_for("1 ready · 0 running · 1 delayed · 1 dead")
     assert '"order":18' not in tour.text()
+    change_all("Retry all: the dead", "gets all its attempts again.", "Retried 1 job")
+    tour.wait_for("2 ready · 0 running · 1 delayed · 0 dead", '"order":17', first)
+    change_all("Retry all: the delayed", "that have failed", "Retried 0 jobs")
+    tour.click("Retry by id")
+    tour.browser.find_element(By.NAME, "id").send_keys(reminder, Keys.ENTER)
+    tour.wait_for("3 ready · 0 running · 0 delayed · 0 dead")
+    change_all("Purge: the ready", "This state has 3 jobs.", "Deleted 3 jobs")
+
+    confirm(tour, "Resume", ["The workers begin jobs again."])
+    tour.wait_for_focus("Pause")
+    tour.wait_for("0 ready · 0 running · 0 delayed · 0 dead")
+    assert "Paused" not in tour.text()
 
 
 def act_on_recipes(tour):

@@ -349,7 +349,10 @@ async fn the_console_is_writable_only_on_loopback_unless_it_is_configured() {
         .await;
         assert_contains(&get(&server, "/livez").await, "200 OK");
         assert_contains(&get(&server, "/console/api/node?path=/").await, read);
-        let others = ["set", "set_acl", "set_quota", "delete"].into_iter();
+        let jobs = ["change_job", "change_jobs", "pause_jobs"];
+        let others = ["set", "set_acl", "set_quota", "delete"]
+            .into_iter()
+            .chain(jobs);
         for change in others.filter(|_| write != "200 OK").chain(["create"]) {
             let change = request(
                 &format!("POST /console/api/{change}"),

@@ -4,13 +4,16 @@
 //! the ensemble's clock, which a read-only console must not do. The second keeps all names and
 //! whole jobs in memory.
 
+use std::time::UNIX_EPOCH;
+
 use futures::{FutureExt as _, StreamExt as _, stream};
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
+use serde::Serialize;
 use zk_client::{Node, Result};
 use zk_proto::path::join;
-use zk_recipes::__private::JobDirectory;
-use zk_recipes::job_queue::JobFailure;
+use zk_recipes::__private::{
+    JOB_QUEUE_PAUSE, JobDirectory, is_job_document, parse_job_record, parse_job_time,
+};
+use zk_recipes::JobId;
 use zk_recipes::queue::QueueFormat;
 
 use crate::browser_sessions::UserHandle;
@@ -20,13 +23,12 @@ use crate::recipes::{READS_IN_FLIGHT_MAX, text_preview};
 
 /// The number of jobs that are shown for each state.
 const JOBS_SHOWN_MAX: usize = 20;
-/// Workers write no longer error, but other clients can.
-const ERROR_BYTES_MAX: usize = 1000;
 
 /// The jobs in each state. The states are read one after the other, so a job that moves meanwhile
 /// can be missing or appear twice.
 #[derive(Debug, Serialize)]
 pub(crate) struct JobQueueReport {
+    is_paused: bool,
     ready: JobList,
     running: JobList,
     delayed: JobList,
@@ -42,11 +44,11 @@ struct JobList {
 
 #[derive(Debug, Serialize)]
 struct JobReport {
+    id: JobId,
     name: String,
     path: String,
-    version: i32,
     /// When a ready or running job became ready, a delayed job is due, or a dead letter died.
-    time_ms: i64,
+    time_ms: u64,
     /// The beginning of the arguments, or of the data if the znode contains no job.
     args: String,
     /// The number of failed attempts.
@@ -56,23 +58,13 @@ struct JobReport {
     host: Option<String>,
 }
 
-/// The fields of a job's znode. The documentation of `JobQueue` describes them.
-#[derive(Deserialize)]
-struct JobFields<'a> {
-    #[serde(borrow)]
-    args: &'a RawValue,
-    attempts: Option<u32>,
-    #[serde(borrow)]
-    last_error: Option<&'a RawValue>,
-}
-
 /// Whether a znode with these children is a job queue.
 pub(crate) async fn is_job_queue(zk: &UserHandle, path: &str, names: &[String]) -> Result<bool> {
     let has = |directory: JobDirectory| names.iter().any(|name| name == directory.name());
     if !has(JobDirectory::Ready) {
         return Ok(false);
     }
-    if has(JobDirectory::Delayed) {
+    if has(JobDirectory::Delayed) || has_pause(names) {
         return Ok(true);
     }
     // Until a worker starts, a producer may have created only `ready`. A plain queue can have the
@@ -83,7 +75,7 @@ pub(crate) async fn is_job_queue(zk: &UserHandle, path: &str, names: &[String]) 
         return Ok(false);
     };
     let item = zk.get(join(&ready, name)).await;
-    Ok(item.is_ok_and(|item| parse_job(&item.data).is_some()))
+    Ok(item.is_ok_and(|item| is_job_document(&item.data)))
 }
 
 /// Whether the child `name` of `parent` is a directory of a job queue.
@@ -92,11 +84,17 @@ pub(crate) async fn is_job_directory(zk: &UserHandle, parent: &str, name: &str) 
     if !is_directory(name) {
         return Ok(false);
     }
-    let siblings = or_empty(zk.list(parent, usize::MAX, is_directory).await)?;
+    let is_part = |name: &str| is_directory(name) || name == JOB_QUEUE_PAUSE;
+    let siblings = or_empty(zk.list(parent, usize::MAX, is_part).await)?;
     is_job_queue(zk, parent, &siblings.names).await
 }
 
-pub(crate) async fn read_job_queue(zk: &UserHandle, path: &str) -> Result<JobQueueReport> {
+/// `names` are the children of the queue.
+pub(crate) async fn read_job_queue(
+    zk: &UserHandle,
+    path: &str,
+    names: &[String],
+) -> Result<JobQueueReport> {
     let path_of = |directory: JobDirectory| join(path, directory.name());
     let (ready, running) = (path_of(JobDirectory::Ready), path_of(JobDirectory::Running));
     // A running job stays in `ready`, and its claim has the same name.
@@ -108,6 +106,7 @@ pub(crate) async fn read_job_queue(zk: &UserHandle, path: &str) -> Result<JobQue
     let is_waiting = |name: &str| is_ready_name(name) && !is_claimed(name);
     let waiting = or_empty(zk.list(&ready, JOBS_SHOWN_MAX, is_waiting).await)?;
     Ok(JobQueueReport {
+        is_paused: has_pause(names),
         ready: read_jobs(zk, &ready, &waiting).await,
         running: read_jobs(zk, &ready, &claims).await,
         delayed: read_timed_jobs(zk, &path_of(JobDirectory::Delayed)).await?,
@@ -116,7 +115,7 @@ pub(crate) async fn read_job_queue(zk: &UserHandle, path: &str) -> Result<JobQue
 }
 
 async fn read_timed_jobs(zk: &UserHandle, directory: &str) -> Result<JobList> {
-    let is_job = |name: &str| parse_time_ms(name).is_some();
+    let is_job = |name: &str| parse_job_time(name).is_some();
     let children = or_empty(zk.list(directory, JOBS_SHOWN_MAX, is_job).await)?;
     Ok(read_jobs(zk, directory, &children).await)
 }
@@ -139,54 +138,28 @@ async fn read_jobs(zk: &UserHandle, directory: &str, children: &ChildList) -> Jo
 }
 
 fn to_job_report(name: &str, path: String, node: &Node) -> JobReport {
-    let (args, attempts, error, host) = match parse_job(&node.data) {
-        Some(job) => {
-            let failure = job.last_error.and_then(parse_failure);
-            let (error, host) = failure
-                .map(|failure| (failure.message, failure.host))
-                .unzip();
-            let args = job.args.get().as_bytes();
-            (args, job.attempts.unwrap_or(0), error, host.flatten())
-        }
-        None => {
-            let error = "expected a JSON object with the field args".to_owned();
-            (&*node.data, 0, Some(error), None)
-        }
-    };
+    let job = parse_job_record(name.to_owned(), node);
+    let time = job.time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let failure = job
+        .last_error
+        .map(|failure| (failure.message, failure.host));
+    let (error, host) = failure.unzip();
     JobReport {
-        name: name.to_owned(),
+        id: job.id,
+        name: job.name,
         path,
-        version: node.stat.version,
-        time_ms: parse_time_ms(name).unwrap_or(node.stat.ctime),
-        args: text_preview(args),
-        attempts,
-        error: error.map(|error| shorten_error(&error)),
-        host: host.map(|host| text_preview(host.as_bytes())),
+        time_ms: time.as_millis().try_into().unwrap_or(u64::MAX),
+        args: text_preview(job.args.as_bytes()),
+        attempts: job.attempts,
+        error,
+        host: host.flatten().map(|host| text_preview(host.as_bytes())),
     }
 }
 
-fn parse_job(data: &[u8]) -> Option<JobFields<'_>> {
-    // serde would also take the fields from an array.
-    let is_object = data.trim_ascii_start().starts_with(b"{");
-    serde_json::from_slice(data).ok().filter(|_| is_object)
-}
-
-fn parse_failure(json: &RawValue) -> Option<JobFailure> {
-    serde_json::from_str(json.get()).ok()
-}
-
-fn shorten_error(error: &str) -> String {
-    let (start, _) = error.split_at(error.floor_char_boundary(ERROR_BYTES_MAX));
-    start.to_owned()
+fn has_pause(names: &[String]) -> bool {
+    names.iter().any(|name| name == JOB_QUEUE_PAUSE)
 }
 
 fn is_ready_name(name: &str) -> bool {
     QueueFormat::Simple.parse(name).is_some()
-}
-
-/// Returns the time in the name of a delayed job or a dead letter.
-fn parse_time_ms(name: &str) -> Option<i64> {
-    let (time_ms, _) = name.split_once('-')?;
-    // The page cannot format a later time.
-    time_ms.parse().ok().filter(|_| time_ms.len() <= 14)
 }

@@ -21,6 +21,7 @@ mod children;
 mod clients;
 mod count;
 mod error;
+mod job_actions;
 mod job_queues;
 mod members;
 mod page;
@@ -138,7 +139,9 @@ pub fn router(server: Arc<dyn HostServer>, limit: impl FnOnce(Router) -> Router)
         .route("/set_acl", post(acl::set))
         .route("/set_quota", post(quotas::set))
         .route("/revoke", post(recipe_actions::revoke))
-        .route("/retry_job", post(recipe_actions::retry_job))
+        .route("/change_job", post(job_actions::change_job))
+        .route("/change_jobs", post(job_actions::change_jobs))
+        .route("/pause_jobs", post(job_actions::set_paused))
         .route("/rollback", post(recipe_actions::rollback))
         .route_layer(from_fn(access::reject_if_read_only))
         .route("/node", get(tree::get_node))

@@ -5,8 +5,8 @@ use axum::http::StatusCode;
 use serde::Deserialize;
 use serde_json::Value;
 use zk_proto::path::join;
-use zk_recipes::__private::{JobDirectory, REVOKE_REQUEST};
-use zk_recipes::{ConfigStore, JobQueue};
+use zk_recipes::__private::REVOKE_REQUEST;
+use zk_recipes::ConfigStore;
 
 use crate::acl::read_acl_to_copy;
 use crate::browser_sessions::UserHandle;
@@ -19,30 +19,6 @@ const REVISIONS_MAX: i32 = 1_000;
 /// Requests a release from the holder with this znode. The holder decides whether it complies.
 pub(crate) async fn revoke(zk: UserHandle, Json(holder): Json<PathQuery>) -> Result<Json<Value>> {
     zk.set(holder.path, REVOKE_REQUEST).await?;
-    Ok(Json(Value::Null))
-}
-
-#[derive(Deserialize)]
-pub(crate) struct RetryJobRequest {
-    /// The job queue.
-    path: String,
-    /// The dead letter.
-    name: String,
-}
-
-/// Makes a dead letter ready again, and resets its count of attempts.
-pub(crate) async fn retry_job(
-    zk: UserHandle,
-    Json(RetryJobRequest { path, name }): Json<RetryJobRequest>,
-) -> Result<Json<Value>> {
-    let dead_letter = join(&join(&path, JobDirectory::Dead.name()), &name);
-    // The move would leave out the ACL's hidden users, and these may be the workers.
-    read_acl_to_copy(&zk, &dead_letter).await?;
-    let is_retried = JobQueue::<Value>::new(&*zk, path).retry_dead(&name).await?;
-    if !is_retried {
-        let text = format!("Another client has already retried or deleted {dead_letter}.");
-        return Err(ApiError(StatusCode::NOT_FOUND, text));
-    }
     Ok(Json(Value::Null))
 }
 

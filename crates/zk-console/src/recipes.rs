@@ -176,7 +176,9 @@ async fn detect_recipe(
         let children = child_names(zk, &items).await?;
         Some(read_queue(zk, path, &items, &children).await?)
     } else if is_job_queue(zk, path, names).await? {
-        Some(RecipeState::JobQueue(read_job_queue(zk, path).await?))
+        Some(RecipeState::JobQueue(
+            read_job_queue(zk, path, names).await?,
+        ))
     } else if has(CRON_ELECTION) {
         Some(read_cron_job(zk, path).await?)
     } else if has("history") {

@@ -20,7 +20,7 @@ use tower::ServiceExt;
 use zk_client::{Acl, Client, Handle, Id, Perms, Stat};
 use zk_proto::quorum::EnsembleConfig;
 use zk_proto::{ErrorCode, OpCode, ServerId};
-use zk_recipes::job_queue::{JobQueueOptions, JobState};
+use zk_recipes::job_queue::{JobQueueOptions, JobRecord, JobState};
 use zk_recipes::{
     ConfigStore, CronJob, Group, Job, JobError, JobQueue, LeaderLatch, Mutex, Queue, Schedule,
     Semaphore,
@@ -615,8 +615,8 @@ async fn a_queue_shows_only_what_the_user_may_read() {
     browser.assert_forbidden("recipe?path=/app/jobs").await;
 }
 
-/// Adds a job to the queue `/jobs`, and lets it fail permanently. Returns the dead letter's name.
-async fn create_dead_letter(zk: &Handle) -> String {
+/// Adds a job to the queue `/jobs`, and lets it fail permanently.
+async fn create_dead_letter(zk: &Handle) -> JobRecord {
     let queue = JobQueue::new(zk, "/jobs");
     queue.put(&json!({ "image": 17 })).await.unwrap();
     let has_begun = tokio::sync::Notify::new();
@@ -625,14 +625,14 @@ async fn create_dead_letter(zk: &Handle) -> String {
         async { Err(JobError::permanent("no such image")) }
     };
     queue.run(has_begun.notified(), fail).await.unwrap();
-    queue.list(JobState::Dead, 1).await.unwrap().remove(0).name
+    queue.list(JobState::Dead, 1).await.unwrap().remove(0)
 }
 
 #[tokio::test]
 async fn a_job_queue_is_one_recipe_with_its_jobs_in_each_state() {
     const DUE_MS: u64 = 4_000_000_000_000;
     let (zk, mut browser) = start_console().await;
-    let dead_name = create_dead_letter(&zk).await;
+    let dead_letter = create_dead_letter(&zk).await;
     let options = JobQueueOptions::default().concurrency(1);
     let queue = JobQueue::<u32>::with_options(&zk, "/jobs", options.shutdown_grace(Duration::ZERO));
     let due = UNIX_EPOCH + Duration::from_millis(DUE_MS);
@@ -667,7 +667,7 @@ async fn a_job_queue_is_one_recipe_with_its_jobs_in_each_state() {
     let node = zk.get(oldest["path"].as_str().unwrap()).await.unwrap();
     assert_eq!(oldest["time_ms"], node.stat.ctime);
     let dead = &jobs["dead"]["jobs"][0];
-    assert_eq!(dead["name"], dead_name);
+    assert_eq!(dead["id"], json!(dead_letter.id));
     assert_eq!(dead["attempts"], 1);
     assert_eq!(dead["error"], "no such image");
     assert!(dead["host"].is_string(), "{dead}");
@@ -886,15 +886,15 @@ async fn act_as_alice(zk: &Client) -> Handle {
 #[tokio::test]
 async fn a_dead_letter_is_retried_once_with_its_attempts_and_its_acl() {
     let (zk, mut browser) = start_console().await;
-    let name = create_dead_letter(&act_as_alice(&zk).await).await;
+    let JobRecord { id, name, .. } = create_dead_letter(&act_as_alice(&zk).await).await;
     let (acl, _) = zk.get_acl(format!("/jobs/dead/{name}")).await.unwrap();
-    let retry = json!({ "path": "/jobs", "name": name });
-    let (status, answer) = browser.post("retry_job", retry.clone()).await;
+    let retry = json!({ "path": "/jobs", "action": "retry", "id": id });
+    let (status, answer) = browser.post("change_job", retry.clone()).await;
     assert_eq!(status, StatusCode::FORBIDDEN, "{answer}");
 
     browser.log_in_as_alice().await;
     for status in [StatusCode::OK, StatusCode::NOT_FOUND] {
-        assert_eq!(browser.post("retry_job", retry.clone()).await.0, status);
+        assert_eq!(browser.post("change_job", retry.clone()).await.0, status);
     }
     let jobs = browser.get("recipe?path=/jobs").await;
     assert_eq!(jobs["ready"]["count"], 1, "{jobs}");
@@ -908,15 +908,123 @@ async fn a_dead_letter_is_retried_once_with_its_attempts_and_its_acl() {
 #[tokio::test]
 async fn a_dead_letter_stays_if_its_retry_would_take_rights_from_the_workers() {
     let (zk, mut browser) = start_console().await;
-    let name = create_dead_letter(&zk).await;
+    let JobRecord { id, name, .. } = create_dead_letter(&zk).await;
     let path = format!("/jobs/dead/{name}");
     let workers = Acl::new(Perms::ALL, Id::new("digest", "worker:hash"));
     let readers = Acl::new(Perms::READ, Id::new("world", "anyone"));
     zk.set_acl(&path, [workers, readers]).await.unwrap();
-    let retry = json!({ "path": "/jobs", "name": name });
-    let (status, answer) = browser.post("retry_job", retry).await;
+    let retry = json!({ "path": "/jobs", "action": "retry", "id": id });
+    let (status, answer) = browser.post("change_job", retry).await;
+    assert_eq!(status, StatusCode::FORBIDDEN, "{answer}");
+    let retry_all = json!({ "path": "/jobs", "action": "retry", "state": "dead" });
+    let (status, answer) = browser.post("change_jobs", retry_all).await;
     assert_eq!(status, StatusCode::FORBIDDEN, "{answer}");
     assert!(zk.exists(path).await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn a_delayed_job_is_retried_or_deleted_by_its_id() {
+    let (zk, mut browser) = start_console().await;
+    let queue = JobQueue::new(&zk, "/jobs");
+    for action in ["retry", "delete"] {
+        let id = queue
+            .put_after(Duration::from_secs(3600), &1)
+            .await
+            .unwrap();
+        let change = json!({ "path": "/jobs", "action": action, "id": id });
+        for status in [StatusCode::OK, StatusCode::NOT_FOUND] {
+            assert_eq!(browser.post("change_job", change.clone()).await.0, status);
+        }
+        let stats = queue.stats().await.unwrap();
+        assert_eq!((stats.ready, stats.delayed), (1, 0));
+    }
+}
+
+/// Repeats a request for all jobs as the page does, and calls `between` before each further chunk.
+/// Returns the number of changed jobs in each chunk.
+async fn change_all_jobs(
+    browser: &mut Browser,
+    mut request: Value,
+    between: impl AsyncFn(),
+) -> Vec<u64> {
+    let mut counts = Vec::new();
+    loop {
+        let (status, chunk) = browser.post("change_jobs", request.clone()).await;
+        assert_eq!(status, StatusCode::OK, "{chunk}");
+        counts.push(chunk.get("changed").unwrap().as_u64().unwrap());
+        let cursor = chunk.get("cursor").unwrap();
+        if cursor.is_null() {
+            return counts;
+        }
+        *request.get_mut("cursor").unwrap() = cursor.clone();
+        between().await;
+    }
+}
+
+#[tokio::test]
+async fn a_purge_has_bounded_chunks_and_leaves_later_and_claimed_jobs() {
+    let (zk, mut browser) = start_console().await;
+    let queue = JobQueue::new(&zk, "/jobs");
+    queue.put_all(&[1; 1200]).await.unwrap();
+    zk.ensure("/jobs/running/qn-0000000000").await.unwrap();
+    zk.create("/jobs/ready/notes", "").await.unwrap();
+    let purge = json!({ "path": "/jobs", "action": "delete", "state": "ready", "cursor": null });
+    let put = async || _ = queue.put(&2).await.unwrap();
+    let counts = change_all_jobs(&mut browser, purge, put).await;
+    assert_eq!(counts, [499, 500, 200]);
+    assert_eq!(zk.children("/jobs/ready").await.unwrap().names.len(), 4);
+}
+
+#[tokio::test]
+async fn retrying_all_delayed_jobs_takes_each_failed_job_once() {
+    let (zk, mut browser) = start_console().await;
+    let queue = JobQueue::new(&zk, "/jobs");
+    let reminder = queue
+        .put_after(Duration::from_secs(3600), &1)
+        .await
+        .unwrap();
+    let fail = async || {
+        let create = zk.create("/jobs/delayed/4000000000000-", r#"{"args":2,"attempts":1}"#);
+        create.sequential().await.unwrap();
+    };
+    fail().await;
+    let retry = json!({ "path": "/jobs", "action": "retry", "state": "delayed", "cursor": null });
+    assert_eq!(change_all_jobs(&mut browser, retry, fail).await, [1, 0]);
+    let jobs = browser.get("recipe?path=/jobs").await;
+    assert_eq!(jobs["ready"]["jobs"][0]["attempts"], 1, "{jobs}");
+    assert_eq!(jobs["delayed"]["jobs"][0]["id"], json!(reminder), "{jobs}");
+    assert_eq!(jobs["delayed"]["count"], 2, "{jobs}");
+}
+
+#[tokio::test]
+async fn a_purge_and_a_pause_need_the_rights_of_the_user() {
+    let (zk, mut browser) = start_console().await;
+    create_dead_letter(&act_as_alice(&zk).await).await;
+    let purge = json!({ "path": "/jobs", "action": "delete", "state": "dead" });
+    let pause = json!({ "path": "/jobs", "is_paused": true });
+    for expected in [StatusCode::FORBIDDEN, StatusCode::OK] {
+        assert_eq!(browser.post("change_jobs", purge.clone()).await.0, expected);
+        assert_eq!(browser.post("pause_jobs", pause.clone()).await.0, expected);
+        browser.log_in_as_alice().await;
+    }
+}
+
+#[tokio::test]
+async fn a_queue_shows_its_pause_and_a_pause_creates_no_queue() {
+    let (zk, mut browser) = start_console().await;
+    JobQueue::new(&zk, "/jobs").put(&1).await.unwrap();
+    for is_paused in [true, false] {
+        let pause = json!({ "path": "/jobs", "is_paused": is_paused });
+        assert_eq!(browser.post("pause_jobs", pause).await.0, StatusCode::OK);
+        let jobs = browser.get("recipe?path=/jobs").await;
+        assert_eq!(jobs["is_paused"], is_paused, "{jobs}");
+    }
+    let typo = json!({ "path": "/typo", "is_paused": true });
+    assert_eq!(
+        browser.post("pause_jobs", typo).await.0,
+        StatusCode::NOT_FOUND
+    );
+    assert!(zk.exists("/typo").await.unwrap().is_none());
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 // The buttons that act on recipes. Each change needs a confirmation.
 
-import { get, post } from './api.js';
+import { get, plural, post } from './api.js';
 import { announce, ask, dialog, h, problem, update } from './dom.js';
 import { readable } from './tree.js';
 
@@ -24,13 +24,81 @@ export function askToRelease({ path }, holder) {
   return confirmed('Ask to release', holder, question, 'revoke', { path });
 }
 
-export function deadLetterButtons(queuePath, { name, path, version }) {
-  const question = (before, after) => () => h('p', {}, before, h('code', {}, path), after);
+const RETRY_EFFECTS = {
+  dead: 'goes to the end of the queue, and gets all its attempts again.',
+  delayed: 'goes to the end of the queue now, and keeps its count of failed attempts.',
+};
+
+/** The buttons of a delayed or dead job. */
+export function jobButtons(path, state, { id }) {
+  const question = (before, after) => () => h('p', {}, before, h('code', {}, id), after);
   return [
-    confirmed('Retry', name, question('Retry ', '? The job goes to the end of the queue, and gets all its attempts again.'),
-      'retry_job', { path: queuePath, name }),
-    confirmed('Delete', name, question('Delete ', '? This cannot be undone.'), 'delete', { path, version }),
+    confirmed('Retry', id, question('Retry the job ', `? It ${RETRY_EFFECTS[state]}`), 'change_job', { path, action: 'retry', id }),
+    confirmed('Delete', id, question('Delete the job ', '? This cannot be undone.'), 'change_job', { path, action: 'delete', id }),
   ];
+}
+
+/** The buttons of a job queue. The page shows only the first jobs, so the user can type the id of another one. */
+export function jobQueueButtons(path, isPaused) {
+  const [text, effect] = isPaused
+    ? ['Resume', 'The workers begin jobs again.']
+    : ['Pause', 'Running jobs finish, and no other job begins until you resume the queue. Producers can still add jobs.'];
+  const question = () => h('p', {}, `${text} `, h('code', {}, path), `? ${effect}`);
+  const byId = (verb, action, hint) => button(`${verb} by id`, path, () => ask(`${verb} a delayed or dead job`,
+    [h('label', {}, 'Id', h('input', { name: 'id', required: true, autocomplete: 'off' })), h('p', { class: 'hint' }, hint)], verb,
+    async ({ id }) => {
+      await post('change_job', { path, action, id: id.trim() });
+      announce(`${verb}: done`);
+    }));
+  return [
+    confirmed(text, path, question, 'pause_jobs', { path, is_paused: !isPaused }),
+    byId('Retry', 'retry', 'The job goes to the end of the queue now.'),
+    byId('Delete', 'delete', 'This cannot be undone.'),
+  ];
+}
+
+/** The buttons for all ready, delayed or dead jobs. */
+export function jobStateButtons(path, state, count) {
+  const forAll = (text, action, question) =>
+    button(text, `the ${state} jobs of ${path}`, () => changeAllJobs(text, question(), { path, action, state }));
+  const retry = () => h('p', {}, `Retry all ${state} jobs of `, h('code', {}, path),
+    state === 'delayed' && ' that have failed', `? Each job ${RETRY_EFFECTS[state]}`);
+  const purge = () => h('p', {}, `Delete all ${state} jobs of `, h('code', {}, path), `? This state has ${plural(count, 'job')}. `,
+    { ready: 'Jobs that have begun stay. ', delayed: 'That includes the jobs that were added for a later time. ' }[state],
+    'This cannot be undone.');
+  return [state !== 'ready' && forAll('Retry all', 'retry', retry), forAll('Purge', 'delete', purge)];
+}
+
+/** After a confirmation, sends one request for each chunk of jobs, and shows how many jobs have changed. */
+function changeAllJobs(text, question, request) {
+  const verb = request.action === 'retry' ? 'Retried' : 'Deleted';
+  dialog(text, (close) => {
+    const status = h('div', { role: 'status' });
+    const actions = h('div', { class: 'actions' },
+      h('button', { type: 'button', onclick: close }, 'Cancel'), h('button', { class: 'main' }, text));
+    const offer = (name, onclick) => {
+      update(actions, h('button', { type: 'button', onclick }, name));
+      actions.firstChild.focus();
+    };
+    const onsubmit = async (event) => {
+      event.preventDefault();
+      let [changed, cursor, isStopped] = [0, null, false];
+      offer('Stop', () => (isStopped = true));
+      try {
+        do {
+          update(status, `${verb} ${plural(changed, 'job')} so far. The work stops if you close this dialog.`);
+          const chunk = await post('change_jobs', { ...request, cursor });
+          [changed, cursor] = [changed + chunk.changed, chunk.cursor];
+        } while (cursor && !isStopped && status.isConnected);
+        update(status, `${cursor ? 'Stopped before the end' : 'Finished'}. ${verb} ${plural(changed, 'job')}.`);
+      } catch (error) {
+        // The request that has failed may have changed jobs too.
+        update(status, `Stopped by an error. ${verb} at least ${plural(changed, 'job')}.`, problem(error));
+      }
+      offer('Close', close);
+    };
+    return h('form', { onsubmit }, question, status, actions);
+  });
 }
 
 /** `revisions` begins with the current one. */

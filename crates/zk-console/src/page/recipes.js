@@ -1,6 +1,6 @@
 // The recipes in the tree: locks, elections, job queues, queues, scheduled jobs, groups and configurations.
 
-import { askToRelease, deadLetterButtons, numberOf, revisionButtons } from './actions.js';
+import { askToRelease, jobButtons, jobQueueButtons, jobStateButtons, numberOf, revisionButtons } from './actions.js';
 import { ago, date, get, linkTo, number, pause, plural, repeat } from './api.js';
 import { h, problem, update } from './dom.js';
 
@@ -129,33 +129,37 @@ function contest({ kind, holders, holding, waiters, waiting }, holds, waits, nob
   };
 }
 
-function jobQueue({ path, ready, running, delayed, dead }) {
+function jobQueue({ path, is_paused: isPaused, ready, running, delayed, dead }) {
   const counts = Object.entries({ ready, running, delayed, dead }).map(([state, { count }]) => `${number(count)} ${state}`);
   const [oldest] = ready.jobs;
   return {
-    level: dead.count === 0 ? 'good' : 'warn',
-    text: `${counts.join(' · ')}${oldest ? ` · the oldest ready job arrived ${ago(oldest.time_ms)}` : ''}`,
+    level: dead.count === 0 && !isPaused ? 'good' : 'warn',
+    text: `${isPaused ? 'Paused · ' : ''}${counts.join(' · ')}${oldest ? ` · the oldest ready job arrived ${ago(oldest.time_ms)}` : ''}`,
     tables: [
-      jobTable('Dead letters', dead, 'Died', ago, (job) => deadLetterButtons(path, job)),
-      jobTable('Running jobs', running, 'Became ready', ago),
-      jobTable('Ready jobs', ready, 'Became ready', ago),
-      jobTable('Delayed jobs', delayed, 'Due', date),
+      h('div', { class: 'row-actions for-queue writes' }, jobQueueButtons(path, isPaused)),
+      jobTable(path, 'dead', 'Dead letters', dead, 'Died', ago),
+      jobTable(path, 'running', 'Running jobs', running, 'Became ready', ago),
+      jobTable(path, 'ready', 'Ready jobs', ready, 'Became ready', ago),
+      jobTable(path, 'delayed', 'Delayed jobs', delayed, 'Due', date),
     ],
   };
 }
 
-function jobTable(name, { count, jobs }, timeHeading, formatTime, buttonsOf = null) {
+function jobTable(path, state, name, { count, jobs }, timeHeading, formatTime) {
   if (jobs.length === 0) return null;
-  const headings = [timeHeading, 'Arguments', 'Failed attempts', 'Last error', ...(buttonsOf ? ['Actions'] : [])];
-  return h('div', { class: 'jobs', 'data-key': name }, h('h3', {}, name),
+  const hasButtons = state === 'dead' || state === 'delayed';
+  const headings = ['Id', timeHeading, 'Arguments', 'Failed attempts', 'Last error', ...(hasButtons ? ['Actions'] : [])];
+  return h('div', { class: 'jobs', 'data-key': name },
+    h('div', { class: 'toolbar' }, h('h3', {}, name), state !== 'running' && h('div', { class: 'row-actions' }, jobStateButtons(path, state, count))),
     h('div', { class: 'scroll' }, h('table', { 'aria-label': name },
       h('thead', {}, h('tr', {}, headings.map((heading) => h('th', { scope: 'col' }, heading)))),
       h('tbody', {}, jobs.map((job) => h('tr', { 'data-key': job.name },
+        h('td', { class: 'id' }, h('code', {}, job.id)),
         h('td', {}, h('time', { title: date(job.time_ms) }, formatTime(job.time_ms))),
         h('td', { class: 'text' }, h('a', { href: linkTo(job.path), title: job.name }, job.args || job.name)),
         h('td', {}, number(job.attempts)),
         h('td', { class: 'error' }, job.error ?? '–', job.host && h('div', { class: 'host' }, `on ${job.host}`)),
-        buttonsOf && h('td', {}, h('div', { class: 'row-actions' }, buttonsOf(job)))))))),
+        hasButtons && h('td', {}, h('div', { class: 'row-actions' }, jobButtons(path, state, job)))))))),
     count > jobs.length && h('p', { class: 'hint' }, `The first ${number(jobs.length)} of ${number(count)}. `, h('code', {}, 'zk jobs list'), ' shows more.'));
 }
 
