@@ -129,7 +129,7 @@ impl LeaderLatch {
     /// | returns `Ok` | campaigns again behind the others, from 1 s after its term began |
     /// | returns an error, or panics | logs it, and campaigns after a backoff of 50 ms to 10 s |
     /// | returns [`JobError::retry_after`] or [`JobError::snooze`] | campaigns after that delay |
-    /// | loses the leadership, or releases its guard | drops the handler, and continues as for `Ok` |
+    /// | loses the leadership, or releases its guard | drops the handler, and acts as for `Ok` |
     ///
     /// With a [`cooldown`](ElectionOptions::cooldown), the candidate waits at least that long in
     /// each of these cases. A delay of the handler counts as at least 50 ms.

@@ -49,8 +49,8 @@ use crate::error::BoxError;
 /// | returns `snooze` | waits in the same way, and has not failed |
 ///
 /// The backoff of leaders, partitions and tasks grows from 50 ms to 10 s. A leader waits at least
-/// for its [`cooldown`](crate::election::ElectionOptions::cooldown), if it has one. A partition or a
-/// task forgets its failures when its handler has run for a minute.
+/// for its [`cooldown`](crate::election::ElectionOptions::cooldown), if it has one. A partition or
+/// a task forgets its failures when its handler has run for a minute.
 ///
 /// # How a handler is stopped
 /// The recipe holds the work until the handler's task has ended, even if the handler drops its

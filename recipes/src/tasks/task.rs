@@ -19,8 +19,8 @@ use crate::handler::HandlerGuard;
 use crate::support::attempts::{Attempt, RetryExt, repeat};
 
 /// Determines which members of a [`TaskPool`](crate::TaskPool) stand by for a task, so that they
-/// can take it over. A standby takes over only when the worker is no longer a member. A handler that
-/// fails, snoozes or returns restarts on its own member, as without a standby.
+/// can take it over. A standby takes over only when the worker is no longer a member. A handler
+/// that fails, snoozes or returns restarts on its own member, as without a standby.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
