@@ -84,14 +84,22 @@ pub(crate) async fn run(servers: &str, id: &str, database_file: &str) -> Result<
 
 /// Runs receipts and reports until the shutdown. An error begins the shutdown.
 async fn run_jobs(shop: &Arc<Shop>, report: &CronJob, shutdown: &CancellationToken) -> Result<()> {
-    let _shutdown_on_error = shutdown.drop_guard_ref();
     let send_receipt = |job| Arc::clone(shop).send_receipt(job);
     let write_report = |run| Arc::clone(shop).write_report(run);
-    tokio::try_join!(
-        shop.receipts.run(shutdown.cancelled(), send_receipt),
-        report.run(shutdown.cancelled(), write_report),
-    )?;
-    Ok(())
+    let receipts = shop.receipts.run(shutdown.cancelled(), send_receipt);
+    let reports = report.run(shutdown.cancelled(), write_report);
+    // After an error, `try_join!` would drop the other call, whose work would count as crashed.
+    let (receipts, reports) = tokio::join!(
+        then_cancel(receipts, shutdown),
+        then_cancel(reports, shutdown)
+    );
+    Ok(receipts.and(reports)?)
+}
+
+async fn then_cancel<T>(run: impl Future<Output = T>, shutdown: &CancellationToken) -> T {
+    let result = run.await;
+    shutdown.cancel();
+    result
 }
 
 async fn leave_registry(registration: Registration) {
