@@ -21,7 +21,7 @@ use crate::lock::lock_queue::Participant;
 /// # let shutdown = async {};
 /// let options = ElectionOptions::default().cooldown(std::time::Duration::from_secs(60));
 /// let selector = LeaderSelector::with_options(&zk, "/election", "host-1", options);
-/// selector.run(shutdown, async |leader| {
+/// selector.run(shutdown, |leader| async move {
 ///     println!("leading with token {}", leader.token());
 ///     Ok(()) // The other candidates lead before this one leads again.
 /// }).await?;
