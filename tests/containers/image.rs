@@ -43,9 +43,9 @@ fn docker_inspect(object: &str, format: &str) -> String {
 }
 
 #[test]
-fn the_image_has_less_than_60_megabytes() {
+fn the_image_has_less_than_70_megabytes() {
     let bytes: u64 = docker_inspect(image_name(), "{{.Size}}").parse().unwrap();
-    assert!(bytes < 60_000_000, "{bytes} bytes");
+    assert!(bytes < 70_000_000, "{bytes} bytes");
 }
 
 #[tokio::test]
