@@ -180,6 +180,18 @@ pub enum InjectedBug {
     WorkerClockAhead,
     /// An idle worker does not notice a job that becomes ready.
     WorkerIgnoresReadyJobs,
+    /// The name of a dead letter has another id than the job.
+    DeadLetterGetsNewId,
+    /// An operator's call counts a delayed job as deleted, although the job stays.
+    DeleteKeepsDelayedJob,
+    /// A purge also deletes the jobs that are running.
+    PurgeDeletesRunningJob,
+    /// A worker does not notice that its queue is paused.
+    WorkerIgnoresPause,
+    /// A worker keeps one dead letter less than the limit.
+    DeadLettersMiscounted,
+    /// A put that waits for room does not notice that delayed jobs are deleted.
+    PutIgnoresDeletedJobs,
     /// The znode of a failed candidate stays, so no other candidate leads.
     CandidateOutlivesSession,
     /// The members apply a decline to another item, which moves when the decline expires.
@@ -251,12 +263,19 @@ impl InjectedBug {
             Self::CompletionNotRecorded | Self::ScheduledTimeLeftOut => {
                 (RecipeWorkload::CronJob, "R15")
             }
-            Self::RetryMisplaced | Self::MoveKeepsDelayedJob => (RecipeWorkload::JobQueue, "R16"),
+            Self::RetryMisplaced | Self::MoveKeepsDelayedJob | Self::PurgeDeletesRunningJob => {
+                (RecipeWorkload::JobQueue, "R16")
+            }
             Self::FailureNotCounted | Self::DeadLetterWithoutError => {
                 (RecipeWorkload::JobQueue, "R17")
             }
             Self::BackoffIgnored | Self::WorkerClockAhead => (RecipeWorkload::JobQueue, "R18"),
             Self::WorkerIgnoresReadyJobs => (RecipeWorkload::JobQueue, "R19"),
+            Self::DeadLetterGetsNewId => (RecipeWorkload::JobQueue, "R23"),
+            Self::DeleteKeepsDelayedJob => (RecipeWorkload::JobQueue, "R24"),
+            Self::WorkerIgnoresPause => (RecipeWorkload::JobQueue, "R25"),
+            Self::DeadLettersMiscounted => (RecipeWorkload::JobQueue, "R26"),
+            Self::PutIgnoresDeletedJobs => (RecipeWorkload::JobQueue, "R7"),
             Self::CandidateOutlivesSession => (RecipeWorkload::Elections, "R20"),
             Self::DeclineMisread => (RecipeWorkload::Partitioner, "R20"),
             Self::NextTimeNeverReached => (RecipeWorkload::CronJob, "R21"),

@@ -28,6 +28,10 @@ const EARLY_WAKE_MS: i64 = 100;
 pub(super) fn distort_request(bug: Bug, request: &mut Request) {
     match request {
         Request::Create(create) => distort_create(bug, create),
+        // A move has a create, and must stay as it is.
+        Request::Multi(ops)
+            if bug == Bug::DeleteKeepsDelayedJob
+                && ops.iter().any(|op| matches!(op, MultiOp::Create(_))) => {}
         Request::Multi(ops) => ops.iter_mut().for_each(|op| distort_op(bug, op)),
         Request::Delete { path, .. } if bug == Bug::NackDeletesItem => {
             *path = path
@@ -65,6 +69,7 @@ fn distort_op(bug: Bug, op: &mut MultiOp) {
                 version: *version,
             };
         }
+        MultiOp::Delete { version, .. } if bug == Bug::PurgeDeletesRunningJob => *version = -1,
         MultiOp::Delete { .. } | MultiOp::Check { .. } | MultiOp::Extended(_) => {}
     }
 }
@@ -117,6 +122,9 @@ fn distort_create(bug: Bug, create: &mut Create) {
         {
             replace_text(data, "\"last_error\"", "\"other\"");
         }
+        Bug::DeadLetterGetsNewId if path.contains("/dead/") => {
+            path.replace_range(path.len() - 4.., "0000");
+        }
         Bug::BackoffIgnored if has_failed(data.as_deref()) => {
             *path = path.replace("/delayed/1", "/delayed/0");
         }
@@ -132,7 +140,7 @@ fn has_failed(job: Option<&[u8]>) -> bool {
 fn keeps_item(bug: Bug, path: &str) -> bool {
     match bug {
         Bug::TakeKeepsItem | Bug::AckKeepsItem => path.starts_with(QUEUES_ROOT) && !is_claim(path),
-        Bug::MoveKeepsDelayedJob => path.contains("/delayed/"),
+        Bug::MoveKeepsDelayedJob | Bug::DeleteKeepsDelayedJob => path.contains("/delayed/"),
         _ => false,
     }
 }
@@ -151,8 +159,16 @@ pub(super) fn distort_reply(
     match (request, response) {
         (Request::GetChildren2 { path, .. }, Response::ChildrenAndStat(names, _)) => {
             hide_first_contender(bug, path, names, |name| name);
-            if bug == Bug::DoubleBarrierMiscounts && names.len() == 1 {
-                names.push("missing-member".into());
+            match bug {
+                Bug::DoubleBarrierMiscounts if names.len() == 1 => {
+                    names.push("missing-member".into());
+                }
+                Bug::PurgeDeletesRunningJob if path.ends_with("/running") => names.clear(),
+                Bug::WorkerIgnoresPause => names.retain(|name| name != "paused"),
+                Bug::DeadLettersMiscounted if path.ends_with("/dead") => {
+                    names.push("9999999999999-missing".into());
+                }
+                _ => {}
             }
         }
         (Request::Page(request), Response::Page(page)) => {
@@ -250,6 +266,7 @@ pub(super) fn drops_event(bug: Bug, event: &WatcherEvent) -> bool {
             event.path.starts_with(MIRRORED_ROOT)
         }
         (Bug::WorkerIgnoresReadyJobs, EventType::NodeCreated) => event.path.contains("/ready/"),
+        (Bug::PutIgnoresDeletedJobs, EventType::NodeDeleted) => event.path.contains("/delayed/"),
         (Bug::PartitionerIgnoresMembers, _) => event.path.contains("/party"),
         (Bug::SharedValueIgnoresData | Bug::FleetIgnoresState, EventType::NodeDataChanged)
         | (Bug::GroupIgnoresDeparture, EventType::NodeDeleted) => true,

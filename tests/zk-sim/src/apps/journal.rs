@@ -14,7 +14,8 @@ use super::workloads::basic::SHARED_LIST_PATH;
 use super::workloads::commit::ProposalReport;
 use super::workloads::cron::{CRON_PATH, RunReport};
 use super::workloads::handlers::ReturnReport;
-use super::workloads::jobs::JobReport;
+use super::workloads::job_operator::CallReport;
+use super::workloads::jobs::{JOBS_PATH, JobReport};
 use super::workloads::members::{MemberKind, MemberReport};
 use super::workloads::queues::{ItemReport, QUEUES_ROOT};
 use super::workloads::shared_work::WorkReport;
@@ -62,6 +63,8 @@ pub(crate) enum AppReport {
     StartingDeadline(Duration),
     /// An event of this job of the job queue.
     Job(String, JobReport),
+    /// An event of the current call of the job queue's operator.
+    JobCall(CallReport),
     /// Without any work, the workload at this path sends at most `count` writes in each period.
     PeriodicWrites {
         path: &'static str,
@@ -83,6 +86,7 @@ impl AppReport {
             Self::NodeWanted(path, _) | Self::NodePresent(path, _) => path,
             Self::Barrier(_) => "barriers",
             Self::Item(name, _) | Self::Job(name, _) | Self::Proposal(name, _) => name,
+            Self::JobCall(_) => JOBS_PATH,
             Self::NextItem { .. } => QUEUES_ROOT,
             Self::IdAllocated { .. } => IDS_PATH,
             Self::Value(path, _) | Self::Work(path, _) | Self::PeriodicWrites { path, .. } => path,

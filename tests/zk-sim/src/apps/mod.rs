@@ -259,6 +259,9 @@ impl AppProcess {
             for (xid, request) in requests {
                 let session = wire.session.expect("requests follow the handshake");
                 ctx.checker.on_request_sent(session, xid, &request);
+                if request.is_write() {
+                    ctx.checker.recipes.on_write_sent(app, session, xid);
+                }
             }
             ctx.send(*conn, ConnSide::Dialler, output);
             if socket.is_closed {

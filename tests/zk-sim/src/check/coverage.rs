@@ -154,6 +154,16 @@ pub enum CoveragePoint {
     RecipeJobInterrupted,
     RecipeJobDead,
     RecipeDeadLetterRetried,
+    /// An operator retried a delayed job before its time.
+    RecipeDelayedJobRetried,
+    /// An operator deleted a delayed or dead job.
+    RecipeJobDeleted,
+    RecipeReadyJobPurged,
+    /// A worker deleted a dead letter because of `max_dead_letters`.
+    RecipeDeadLetterTrimmed,
+    /// A worker claimed a job before it had noticed a pause.
+    RecipeJobClaimedInPause,
+    RecipeUndecodableJobClaimed,
     RecipeIdAllocated,
     RecipeValueFollowed,
     RecipeStagedValueUsed,

@@ -2,16 +2,22 @@
 //!
 //! The arguments of a job are its unique name, which begins with its kind. The time of day of the
 //! applications is years ahead of the servers' clocks, which also jump.
+//!
+//! This module draws the options and runs the workers. The producers and the operators have modules
+//! of their own.
 
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use tokio::time::{sleep, timeout};
-use zk_client::{CancellationToken, Outcome};
-use zk_recipes::job_queue::{JobQueueOptions, JobState};
-use zk_recipes::{Error, Job, JobError, JobQueue, Result};
+use serde_json::Value;
+use tokio::time::sleep;
+use zk_client::CancellationToken;
+use zk_recipes::job_queue::JobQueueOptions;
+use zk_recipes::{Job, JobError, JobId, JobQueue, Result};
 
 use super::handlers::{HandlerResult, StopBehaviour};
+use super::job_operator::{Operator, OperatorPlan};
+use super::job_producer::{ProducerPlan, produce_jobs};
 use crate::apps::task::AppTask;
 use crate::apps::{AppReport, HeldResource};
 
@@ -19,11 +25,13 @@ pub(crate) const JOBS_PATH: &str = "/jobs";
 /// The name of a job that never fails begins with this.
 pub(crate) const GOOD_JOB: &str = "good";
 /// This job fails in any way, or succeeds.
-const FLAKY_JOB: &str = "flaky";
+pub(super) const FLAKY_JOB: &str = "flaky";
 /// This job fails in each attempt.
-const POISON_JOB: &str = "poison";
+pub(super) const POISON_JOB: &str = "poison";
 /// This job waits for longer than the simulation lasts.
-const THROTTLED_JOB: &str = "throttled";
+pub(super) const THROTTLED_JOB: &str = "throttled";
+/// No worker can decode this job, because its name is in an array.
+pub(crate) const UNDECODABLE_JOB: &str = "undecodable";
 
 /// The longest backoff, and the longest delay of a job that is not throttled.
 const DELAY_MAX: Duration = Duration::from_secs(3);
@@ -33,36 +41,72 @@ const WORK_TIME: Duration = Duration::from_millis(100);
 
 /// The options on which all workers agree.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct RetrySettings {
+pub(crate) struct WorkerSettings {
     pub(crate) max_attempts: u32,
     pub(crate) backoff: Duration,
     pub(crate) max_backoff: Duration,
+    pub(crate) max_dead_letters: Option<u32>,
+}
+
+/// How a producer adds a job.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct JobOffer {
+    pub(crate) settings: WorkerSettings,
+    pub(crate) delay: Option<Duration>,
+    /// Whether the producer creates the znode itself, without a valid id.
+    pub(crate) is_foreign: bool,
 }
 
 /// An event in the life of one job.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum JobReport {
-    /// A producer begins to add the job, with a delay or without one.
-    Offered(RetrySettings, Option<Duration>),
-    Added,
+    /// A producer begins to add the job.
+    Offered(JobOffer),
+    /// A foreign producer gets no id.
+    Added(Option<JobId>),
     /// The queue has reported that it did not add the job.
     NotAdded,
     /// The handler of this attempt begins.
-    Begun(u32),
+    Begun(u32, JobId),
     /// The handler returns.
     Returned(HandlerResult),
     /// The handler has returned during a shutdown of its worker, so a failure may use no attempt.
     ReturnedInShutdown,
+    /// An operator's list shows the job.
+    Listed(JobId),
+}
+
+/// Returns the name in the arguments of a job.
+pub(crate) fn parse_job_name(args: &Value) -> Option<&str> {
+    args.get(0).unwrap_or(args).as_str()
 }
 
 pub(super) fn start(task: &mut AppTask) {
     let random = &mut task.common_random;
-    let settings = RetrySettings {
+    let settings = WorkerSettings {
         max_attempts: random.pick(&[1, 2, 3, 4]),
         backoff: Duration::from_millis(random.log_uniform(50, 1_000)),
         max_backoff: DELAY_MAX / random.pick(&[1, 1, 4]),
+        max_dead_letters: random.chance(250).then(|| random.pick(&[1, 3, 10])),
     };
     let max_jobs = random.chance(200).then(|| random.pick(&[8, 30]));
+    let mut operator = OperatorPlan::draw(random);
+    let mut producer = ProducerPlan {
+        settings,
+        put_timeout: Duration::MAX,
+        has_foreign_jobs: random.chance(300),
+        has_undecodable_jobs: random.chance(250),
+    };
+    if max_jobs.is_some() {
+        // Throttled jobs can fill the queue for longer than the simulation lasts. So a put either
+        // gives up, or waits for an operator. R7 then demands that the put continues.
+        let has_stuck_ready_jobs = operator.stays_paused || producer.has_undecodable_jobs;
+        operator.makes_room = !has_stuck_ready_jobs && random.chance(600);
+        if !operator.makes_room {
+            producer.put_timeout = DELAY_MAX;
+        }
+    }
+
     // Two workers that run one job each could not keep up with their producers.
     let concurrency = task
         .random
@@ -76,91 +120,25 @@ pub(super) fn start(task: &mut AppTask) {
     if task.random.chance(300) {
         options = options.timeout(WORK_TIME * task.random.pick(&[2, 4, 20]));
     }
-    let mut put_timeout = Duration::MAX;
     if let Some(max_jobs) = max_jobs {
         options = options.max_jobs(max_jobs);
-        // Throttled jobs can fill the queue for longer than the simulation lasts.
-        put_timeout = DELAY_MAX;
     }
+    if let Some(max_dead_letters) = settings.max_dead_letters {
+        options = options.max_dead_letters(max_dead_letters);
+    }
+
+    let producer_jobs = JobQueue::with_options(&task.zk, JOBS_PATH, options.clone());
     let jobs = JobQueue::with_options(&task.zk, JOBS_PATH, options);
-    task.spawn(|task| produce_jobs(task, jobs.clone(), settings, put_timeout));
-    task.spawn(|task| retry_dead_letters(task, jobs.clone()));
+    let producer_end = CancellationToken::new();
+    let producing = producer_end.clone().drop_guard();
+    task.spawn(|task| produce_jobs(task, producer_jobs, producer).map(|()| drop(producing)));
+    task.spawn(|task| Operator::new(task, jobs.clone(), operator).run(producer_end));
     task.spawn_background(|task| restart_workers(task, jobs));
 }
 
-async fn produce_jobs(
-    mut task: AppTask,
-    jobs: JobQueue<String>,
-    settings: RetrySettings,
-    put_timeout: Duration,
-) {
-    while task.wait_think_time().await {
-        let (names, delay) = if task.random.chance(250) {
-            let kind = task.random.pick(&[GOOD_JOB, FLAKY_JOB]);
-            (
-                vec![draw_name(&mut task, kind)],
-                Some(draw_delay(&mut task)),
-            )
-        } else {
-            (draw_batch(&mut task), None)
-        };
-        let report = |event| {
-            for name in &names {
-                task.report(AppReport::Job(name.clone(), event));
-            }
-        };
-        report(JobReport::Offered(settings, delay));
-        let session = task.zk.session();
-        let put = async {
-            match (delay, names.as_slice()) {
-                (Some(delay), [name]) => jobs.put_after(delay, name).await,
-                _ => jobs.put_all(&names).await,
-            }
-        };
-        let Ok(added) = timeout(put_timeout, put).await else {
-            continue;
-        };
-        match &added {
-            Ok(()) => report(JobReport::Added),
-            Err(Error::Client(error))
-                if error.outcome() == Outcome::Unknown && session.end().is_some() => {}
-            Err(_) => report(JobReport::NotAdded),
-        }
-        task.allow_loss("put", added);
-    }
-}
-
-/// Draws a good job, and the failing jobs ahead of it.
-fn draw_batch(task: &mut AppTask) -> Vec<String> {
-    let kind = task.random.pick(&[FLAKY_JOB, POISON_JOB, THROTTLED_JOB]);
-    let mut kinds = vec![kind; task.random.pick(&[0, 1, 1, 3])];
-    kinds.push(GOOD_JOB);
-    Vec::from_iter(kinds.into_iter().map(|kind| draw_name(task, kind)))
-}
-
-fn draw_name(task: &mut AppTask, kind: &str) -> String {
-    format!("{kind}-{:014x}", task.draw_unique_number())
-}
-
-fn draw_delay(task: &mut AppTask) -> Duration {
+pub(super) fn draw_delay(task: &mut AppTask) -> Duration {
     let delay = Duration::from_millis(task.random.log_uniform(10, 5_000));
     delay.min(DELAY_MAX)
-}
-
-/// The operators of all applications retry the oldest dead letter, so their calls can collide.
-async fn retry_dead_letters(mut task: AppTask, jobs: JobQueue<String>) {
-    task.think_time *= 3;
-    while task.wait_think_time().await {
-        let retried = retry_oldest_dead_letter(&jobs).await;
-        task.allow_loss("retry", retried);
-    }
-}
-
-async fn retry_oldest_dead_letter(jobs: &JobQueue<String>) -> Result<()> {
-    for job in jobs.list(JobState::Dead, 1).await? {
-        jobs.retry(job.id).await?;
-    }
-    Ok(())
 }
 
 /// Replaces the worker now and then. The last worker runs until the end of the simulation.
@@ -199,7 +177,7 @@ async fn handle_job(
     let name = job.args();
     task.report(AppReport::Job(
         name.clone(),
-        JobReport::Begun(job.attempt()),
+        JobReport::Begun(job.attempt(), job.id()),
     ));
     let claim = HeldResource::exclusive(name, job.token());
     task.report(AppReport::Holding(claim.clone()));

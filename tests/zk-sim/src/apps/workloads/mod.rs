@@ -7,6 +7,8 @@ pub(crate) mod basic;
 pub(crate) mod commit;
 pub(crate) mod cron;
 pub(crate) mod handlers;
+pub(crate) mod job_operator;
+mod job_producer;
 pub(crate) mod jobs;
 pub(crate) mod locks;
 pub(crate) mod members;

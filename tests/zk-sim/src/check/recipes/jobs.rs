@@ -2,7 +2,8 @@
 //!
 //! The check follows each job through the committed transactions, and compares each move with the
 //! result that the handler has reported. A worker may fail to record any result. The attempt then
-//! counts as a crash.
+//! counts as a crash. A retry before the time and a deletion need a call of an operator, or the
+//! limit of the dead letters.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,12 +12,21 @@ use std::time::Duration;
 use serde_json::Value;
 use zk_model::{NodeChange, NodeChangeKind, TreeModel};
 use zk_proto::TxnHeader;
+use zk_recipes::JobId;
+use zk_recipes::job_queue::JobState;
 
-use super::FailedCheck;
+use super::dead_letters::DeadLetterChecker;
+use super::job_calls::{CallChecker, JobChange, WaitingJob};
+use super::job_ids::IdChecker;
+use super::job_pause::{self, PAUSE_PATH, is_paused};
+use super::{FailedCheck, named};
 use crate::apps::workloads::handlers::HandlerResult;
-use crate::apps::workloads::jobs::{GOOD_JOB, JOBS_PATH, JobReport, RetrySettings};
+use crate::apps::workloads::job_operator::CallReport;
+use crate::apps::workloads::jobs::{
+    GOOD_JOB, JOBS_PATH, JobOffer, JobReport, UNDECODABLE_JOB, parse_job_name,
+};
 use crate::check::CoveragePoint;
-use crate::schedule::SimTime;
+use crate::schedule::{ClientIndex, SimTime};
 use crate::server::clock::true_wall_clock_ms;
 
 /// Without faults, a good job is ready for at most this time. It includes the expiry of a crashed
@@ -25,6 +35,9 @@ const GOOD_JOB_WAIT_MAX: Duration = Duration::from_secs(20);
 /// A job with a longer delay may stay until the end. Its handler has chosen that delay, or the
 /// leader's clock was ahead.
 const SHORT_DELAY_MAX_MS: i64 = 10_000;
+/// A job that no worker can decode dies after it has been ready for this time.
+const UNDECODABLE_AGE_MAX_MS: i64 = 86_400_000;
+const CLAIMS_PATH: &str = "/jobs/running";
 
 type JobVerdict = Result<Option<CoveragePoint>, FailedCheck>;
 
@@ -38,12 +51,18 @@ pub(super) struct JobChecker {
     /// Whether a leader's clock was far behind. A worker that has read it waits for its next poll
     /// before it moves a delayed job, and the applications of a simulation never poll.
     has_clock_lagged: bool,
+    resumed_at: Option<SimTime>,
+    ids: IdChecker,
+    dead_letters: DeadLetterChecker,
+    pub(super) calls: CallChecker,
 }
 
 #[derive(Debug, Clone)]
 struct JobHistory {
-    settings: RetrySettings,
-    put_delay: Option<Duration>,
+    offer: JobOffer,
+    /// The job's newest znode, and its ctime.
+    path: String,
+    created_ms: i64,
     /// `None` while the producer does not know the outcome.
     is_added: Option<bool>,
     stage: JobStage,
@@ -57,11 +76,17 @@ struct JobHistory {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum JobStage {
     Offered,
-    Ready { since: SimTime },
+    Ready {
+        since: SimTime,
+    },
     Running(AttemptStage),
-    Delayed { due_ms: i64, is_due_soon: bool },
+    Delayed {
+        due_ms: i64,
+        is_due_soon: bool,
+    },
     Dead,
-    Done,
+    /// The job is done, or deleted.
+    Gone,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +101,8 @@ enum AttemptStage {
 #[derive(Debug)]
 struct StoredJob {
     name: String,
+    path: String,
+    id: Option<JobId>,
     stage: JobStage,
     failures: u32,
     error: Option<String>,
@@ -85,10 +112,11 @@ struct StoredJob {
 impl JobChecker {
     pub(super) fn on_report(&mut self, name: &str, report: JobReport) -> JobVerdict {
         let first_reading = self.clock_readings_ms.len();
-        if let JobReport::Offered(settings, put_delay) = report {
+        if let JobReport::Offered(offer) = report {
             let job = JobHistory {
-                settings,
-                put_delay,
+                offer,
+                path: String::new(),
+                created_ms: 0,
                 is_added: None,
                 stage: JobStage::Offered,
                 failures: 0,
@@ -98,11 +126,15 @@ impl JobChecker {
             self.jobs.insert(name.to_owned(), job);
         }
         let job = find_job(&mut self.jobs, name)?;
+        if let JobReport::Added(Some(id)) | JobReport::Begun(_, id) | JobReport::Listed(id) = report
+        {
+            self.ids.on_id(name, id)?;
+        }
         match (report, job.stage) {
-            (JobReport::Offered(..), _) => {}
-            (JobReport::Added, stage) if stage != JobStage::Offered => job.is_added = Some(true),
+            (JobReport::Offered(_) | JobReport::Listed(_), _) => {}
+            (JobReport::Added(_), stage) if stage != JobStage::Offered => job.is_added = Some(true),
             (JobReport::NotAdded, JobStage::Offered) => job.is_added = Some(false),
-            (JobReport::Begun(attempt), JobStage::Running(AttemptStage::Recorded)) => {
+            (JobReport::Begun(attempt, _), JobStage::Running(AttemptStage::Recorded)) => {
                 if attempt != job.failures + 1 {
                     return Err(("R17", format!("{name} has attempt {attempt}: {job:?}")));
                 }
@@ -120,6 +152,23 @@ impl JobChecker {
         Ok(None)
     }
 
+    pub(super) fn on_call_report(
+        &mut self,
+        model: &TreeModel,
+        app: ClientIndex,
+        report: CallReport,
+    ) -> Result<(), String> {
+        match report {
+            CallReport::Begun(call) => {
+                let jobs = self.jobs.iter();
+                let waiting = jobs.filter_map(|(name, job)| job.to_waiting(self.ids.id_of(name)));
+                self.calls.on_begun(model, app, call, waiting);
+                Ok(())
+            }
+            CallReport::Returned(changed) => self.calls.on_returned(model, app, changed),
+        }
+    }
+
     /// Follows the newest transaction of the model. Returns the states that it has reached, or a
     /// job with its violation.
     pub(super) fn on_txn(
@@ -135,20 +184,6 @@ impl JobChecker {
         self.clock_readings_ms.push(header.time_ms);
         self.has_clock_lagged |= header.time_ms + SHORT_DELAY_MAX_MS < true_wall_clock_ms(now);
         let first = model.changes.partition_point(|change| change.zxid < zxid);
-        let (mut deleted, mut created) = (Vec::new(), Vec::new());
-        for change in model.changes.iter().skip(first) {
-            match change.kind {
-                NodeChangeKind::Deleted => deleted.extend(self.names_by_path.remove(&change.path)),
-                NodeChangeKind::DataChanged => self.on_attempt_recorded(&change.path),
-                NodeChangeKind::Created if let Some(job) = StoredJob::read(now, model, change) => {
-                    self.names_by_path
-                        .insert(change.path.clone(), job.name.clone());
-                    created.push(job);
-                }
-                NodeChangeKind::Created => {}
-            }
-        }
-
         let mut reached = Vec::new();
         let mut collect = |name: String, verdict: JobVerdict| match verdict {
             Ok(point) => {
@@ -157,14 +192,37 @@ impl JobChecker {
             }
             Err((check, what)) => Err((name, (check, format!("transaction {zxid}: {what}")))),
         };
+
+        let (mut deleted, mut created) = (Vec::new(), Vec::new());
+        for change in model.changes.iter().skip(first) {
+            let path = &change.path;
+            match change.kind {
+                NodeChangeKind::Deleted if path == PAUSE_PATH => self.resumed_at = Some(now),
+                NodeChangeKind::Deleted => deleted.extend(self.names_by_path.remove(path)),
+                NodeChangeKind::DataChanged => {
+                    if let Some(name) = self.names_by_path.get(path).cloned() {
+                        let verdict = self.on_attempt_recorded(model, header, &name);
+                        collect(name, verdict)?;
+                    }
+                }
+                NodeChangeKind::Created if let Some(job) = StoredJob::read(now, model, change) => {
+                    self.names_by_path.insert(path.clone(), job.name.clone());
+                    created.push(job);
+                }
+                NodeChangeKind::Created => {
+                    collect(path.clone(), Ok(self.cover_claim(model, path)))?
+                }
+            }
+        }
+
         for stored in created {
             let has_moved = deleted.contains(&stored.name);
             deleted.retain(|name| *name != stored.name);
-            let verdict = self.on_created(&stored, has_moved);
+            let verdict = self.on_created(model, header, &stored, has_moved);
             collect(stored.name, verdict)?;
         }
         for name in deleted {
-            let verdict = self.on_deleted(&name);
+            let verdict = self.on_deleted(model, header, &name);
             collect(name, verdict)?;
         }
         Ok(reached)
@@ -174,12 +232,17 @@ impl JobChecker {
     pub(super) fn check_waits(
         &self,
         now: SimTime,
+        model: &TreeModel,
         fault_free_since: SimTime,
     ) -> Result<(), (&str, String)> {
+        if is_paused(model) {
+            return Ok(());
+        }
+        let working_since = fault_free_since.max(self.resumed_at.unwrap_or(fault_free_since));
         for (name, job) in &self.jobs {
             if let JobStage::Ready { since } = job.stage
                 && name.starts_with(GOOD_JOB)
-                && now > since.max(fault_free_since) + GOOD_JOB_WAIT_MAX
+                && now > since.max(working_since) + GOOD_JOB_WAIT_MAX
             {
                 return Err((name, format!("{name} is ready since {since}")));
             }
@@ -188,77 +251,179 @@ impl JobChecker {
     }
 
     /// Returns a job that has not ended, with a description.
-    pub(super) fn check_final_state(&self) -> Result<(), (&str, String)> {
+    pub(super) fn check_final_state(&self, model: &TreeModel) -> Result<(), (&str, String)> {
+        // Without a claim, a running job is one whose crash no worker has recorded.
+        let is_paused = is_paused(model);
         for (name, job) in &self.jobs {
             let is_left = match job.stage {
-                JobStage::Ready { .. } | JobStage::Running(_) => true,
+                JobStage::Ready { .. } | JobStage::Running(_) => {
+                    !is_paused && !name.starts_with(UNDECODABLE_JOB)
+                }
                 JobStage::Delayed { is_due_soon, .. } => is_due_soon && !self.has_clock_lagged,
-                JobStage::Offered | JobStage::Dead | JobStage::Done => false,
+                JobStage::Offered | JobStage::Dead | JobStage::Gone => false,
             };
             if is_left {
                 return Err((name, format!("{name} is still {:?}", job.stage)));
             }
         }
-        Ok(())
+        match model.latest_node(CLAIMS_PATH) {
+            Some(claims) if claims.children > 0 => Err((JOBS_PATH, "a claim is left".to_owned())),
+            _ => Ok(()),
+        }
     }
 
-    fn on_attempt_recorded(&mut self, path: &str) {
-        let name = self.names_by_path.get(path);
-        if let Some(job) = name.and_then(|name| self.jobs.get_mut(name))
-            && let JobStage::Ready { .. } = job.stage
-        {
+    /// Returns the state that a new znode shows, if it is a claim.
+    fn cover_claim(&self, model: &TreeModel, path: &str) -> Option<CoveragePoint> {
+        let node_name = path.strip_prefix(CLAIMS_PATH)?;
+        let name = self
+            .names_by_path
+            .get(&format!("{JOBS_PATH}/ready{node_name}"))?;
+        if is_paused(model) {
+            return Some(CoveragePoint::RecipeJobClaimedInPause);
+        }
+        let is_undecodable = name.starts_with(UNDECODABLE_JOB);
+        is_undecodable.then_some(CoveragePoint::RecipeUndecodableJobClaimed)
+    }
+
+    fn on_attempt_recorded(
+        &mut self,
+        model: &TreeModel,
+        header: &TxnHeader,
+        name: &str,
+    ) -> JobVerdict {
+        let job = find_job(&mut self.jobs, name)?;
+        named("R25", job_pause::check_begin(model, header, &job.path))?;
+        require(
+            !name.starts_with(UNDECODABLE_JOB),
+            "R16",
+            "an undecodable job begins",
+        )?;
+        if let JobStage::Ready { .. } = job.stage {
             job.stage = JobStage::Running(AttemptStage::Recorded);
             job.has_returned_in_shutdown = false;
             job.first_reading = self.clock_readings_ms.len();
         }
+        Ok(None)
     }
 
     /// Checks a put, or a move if the transaction has also deleted the job.
-    fn on_created(&mut self, stored: &StoredJob, has_moved: bool) -> JobVerdict {
-        let job = find_job(&mut self.jobs, &stored.name)?;
+    fn on_created(
+        &mut self,
+        model: &TreeModel,
+        header: &TxnHeader,
+        stored: &StoredJob,
+        has_moved: bool,
+    ) -> JobVerdict {
+        let StoredJob { name, path, .. } = stored;
+        let job = find_job(&mut self.jobs, name)?;
+        let readings_ms = &self.clock_readings_ms;
+        let is_retry = has_moved
+            && job.to_waiting(self.ids.id_of(name)).is_some_and(|waiting| {
+                let is_due = job.is_due(readings_ms);
+                self.calls
+                    .attribute_change(model, header, &waiting, JobChange::Retry, is_due)
+            });
         let is_put = job.stage == JobStage::Offered && job.is_added != Some(false);
         let verdict = if has_moved || is_put {
-            job.check_move(stored, &self.clock_readings_ms)
+            job.check_move(stored, readings_ms, is_retry)
         } else {
             Err((
                 "R16",
                 "the job is doubled, or its put has failed".to_owned(),
             ))
         };
-        let verdict =
-            verdict.map_err(|(check, what)| (check, format!("{what}: {job:?} becomes {stored:?}")));
+        let point = verdict
+            .map_err(|(check, what)| (check, format!("{what}: {job:?} becomes {stored:?}")))?;
+        if has_moved || !job.offer.is_foreign {
+            self.ids.on_stored(name, path, stored.id)?;
+        }
+
+        self.dead_letters.remove(&job.path);
+        if stored.stage == JobStage::Dead {
+            self.dead_letters
+                .on_created(path, job.offer.settings.max_dead_letters);
+        }
         (job.stage, job.failures) = (stored.stage, stored.failures);
-        verdict
+        (job.path, job.created_ms) = (path.clone(), header.time_ms);
+        Ok(point)
     }
 
-    fn on_deleted(&mut self, name: &str) -> JobVerdict {
+    fn on_deleted(&mut self, model: &TreeModel, header: &TxnHeader, name: &str) -> JobVerdict {
         let job = find_job(&mut self.jobs, name)?;
-        match std::mem::replace(&mut job.stage, JobStage::Done) {
+        let is_excess = self.dead_letters.remove(&job.path);
+        let is_requested = job.to_waiting(self.ids.id_of(name)).is_some_and(|waiting| {
+            self.calls
+                .attribute_change(model, header, &waiting, JobChange::Deletion, is_excess)
+        });
+        let point = match std::mem::replace(&mut job.stage, JobStage::Gone) {
             JobStage::Running(AttemptStage::Returned(HandlerResult::Done)) => {
-                Ok(Some(CoveragePoint::RecipeJobDone))
+                CoveragePoint::RecipeJobDone
             }
-            stage => Err(("R16", format!("{name} is lost while it is {stage:?}"))),
-        }
+            JobStage::Ready { .. } if is_requested => CoveragePoint::RecipeReadyJobPurged,
+            _ if is_requested => CoveragePoint::RecipeJobDeleted,
+            JobStage::Dead if is_excess => CoveragePoint::RecipeDeadLetterTrimmed,
+            JobStage::Dead if let Some(limit) = job.offer.settings.max_dead_letters => {
+                return Err((
+                    "R26",
+                    format!("{name} is among the newest {limit} dead letters"),
+                ));
+            }
+            stage => return Err(("R16", format!("{name} is lost while it is {stage:?}"))),
+        };
+        Ok(Some(point))
     }
 }
 
 impl JobHistory {
-    fn check_move(&self, stored: &StoredJob, readings_ms: &[i64]) -> JobVerdict {
+    /// Returns `None` if no call of an operator may change the job.
+    fn to_waiting(&self, id: Option<JobId>) -> Option<WaitingJob> {
+        let state = match self.stage {
+            JobStage::Ready { .. } => JobState::Ready,
+            JobStage::Delayed { .. } => JobState::Delayed,
+            JobStage::Dead => JobState::Dead,
+            JobStage::Offered | JobStage::Running(_) | JobStage::Gone => return None,
+        };
+        Some(WaitingJob {
+            path: self.path.clone(),
+            id,
+            state,
+            has_failed: self.failures > 0,
+        })
+    }
+
+    /// Whether a worker may make this delayed job ready. It may use a reading that is older than
+    /// the job.
+    fn is_due(&self, readings_ms: &[i64]) -> bool {
+        let JobStage::Delayed { due_ms, .. } = self.stage else {
+            return false;
+        };
+        readings_ms.iter().any(|time_ms| *time_ms >= due_ms)
+    }
+
+    /// `is_retry` is whether an operator's call may make the job ready.
+    fn check_move(&self, stored: &StoredJob, readings_ms: &[i64], is_retry: bool) -> JobVerdict {
         use JobStage::{Dead, Delayed, Offered, Ready, Running};
         let recent_ms = readings_ms.get(self.first_reading..).unwrap_or_default();
-        let (failures, point) = match (self.stage, stored.stage, self.put_delay) {
+        let (failures, point) = match (self.stage, stored.stage, self.offer.delay) {
             (Offered, Ready { .. }, None) => (0, None),
             (Offered, Delayed { due_ms, .. }, Some(delay)) => {
                 check_due_time(due_ms, &(delay..=delay), recent_ms)?;
                 (0, None)
             }
-            // A worker may use a reading that is older than the job.
-            (Delayed { due_ms, .. }, Ready { .. }, _) => {
-                let is_due = readings_ms.iter().any(|time_ms| *time_ms >= due_ms);
-                require(is_due, "R18", "the job is early")?;
+            (Delayed { .. }, Ready { .. }, _) if self.is_due(readings_ms) => (self.failures, None),
+            (Delayed { .. }, Ready { .. }, _) => {
+                require(is_retry, "R18", "the job is early")?;
+                (self.failures, Some(CoveragePoint::RecipeDelayedJobRetried))
+            }
+            (Dead, Ready { .. }, _) if is_retry => {
+                (0, Some(CoveragePoint::RecipeDeadLetterRetried))
+            }
+            (Ready { .. }, Dead, _) if stored.name.starts_with(UNDECODABLE_JOB) => {
+                let deadline_ms = self.created_ms + UNDECODABLE_AGE_MAX_MS;
+                let is_old = recent_ms.iter().any(|time_ms| *time_ms >= deadline_ms);
+                require(is_old, "R18", "the undecodable job dies early")?;
                 (self.failures, None)
             }
-            (Dead, Ready { .. }, _) => (0, Some(CoveragePoint::RecipeDeadLetterRetried)),
             (Running(AttemptStage::Recorded | AttemptStage::Begun), Ready { .. }, _) => {
                 (self.failures, Some(CoveragePoint::RecipeJobInterrupted))
             }
@@ -327,15 +492,16 @@ impl JobHistory {
         require(has_error, "R17", "the error is wrong")?;
 
         let failures = self.failures + 1;
-        let is_last = failures >= self.settings.max_attempts || result == Some(Permanent);
+        let settings = self.offer.settings;
+        let is_last = failures >= settings.max_attempts || result == Some(Permanent);
         let JobStage::Delayed { due_ms, .. } = stored.stage else {
             require(is_last, "R17", "the job has attempts left")?;
             return Ok(CoveragePoint::RecipeJobDead);
         };
         require(!is_last, "R17", "the job has no attempt left")?;
 
-        let longest_backoff = self.settings.backoff * 2_u32.pow(failures);
-        let longest_backoff = longest_backoff.min(self.settings.max_backoff);
+        let longest_backoff = settings.backoff * 2_u32.pow(failures);
+        let longest_backoff = longest_backoff.min(settings.max_backoff);
         let delays = match result {
             Some(RetryAfter(delay)) => delay..=delay,
             _ => longest_backoff / 2..=longest_backoff,
@@ -371,7 +537,9 @@ impl StoredJob {
         let text_at = |pointer| Some(document.pointer(pointer)?.as_str()?.to_owned());
         let failures = document.get("attempts").and_then(Value::as_u64);
         Some(Self {
-            name: text_at("/args")?,
+            name: parse_job_name(document.get("args")?)?.to_owned(),
+            path: change.path.clone(),
+            id: text_at("/id").and_then(|id| id.parse().ok()),
             stage,
             failures: failures.unwrap_or(0).try_into().ok()?,
             error: text_at("/last_error/message"),

@@ -18,18 +18,26 @@
 //! | R13 | in the end, all work is divided evenly; a task continues at its last saved position |
 //! | R14 | all sites receive the same decision, and a commit needs the votes of all sites |
 //! | R15 | a scheduled time is not left out, early or completed twice; attempts are recorded |
-//! | R16 | each job is added once, is never doubled, and ends as done or as a dead letter |
+//! | R16 | each job is added once, is never doubled, and leaves only if it is done or deleted |
 //! | R17 | each failed attempt counts once and stores its error; only the last one kills a job |
 //! | R18 | a delayed job has the right time by the ensemble's clock, and is not ready before it |
 //! | R19 | after all faults have ended, a good job begins soon, although others fail ahead of it |
 //! | R20 | after all faults have ended, each item gets a holder and keeps it; declines expire |
 //! | R21 | when no work is left, the recipes send only their periodic writes |
 //! | R22 | work that keeps failing or ending has a limited number of starts in a minute |
+//! | R23 | each job has one id of its own, in all its states and for all clients |
+//! | R24 | an operator's call changes all jobs that it concerns, and returns their number |
+//! | R25 | in a paused queue, no job begins whose claim is younger than the pause |
+//! | R26 | the workers delete only the oldest dead letters, and none below the limit |
 
 mod barriers;
 mod commit;
 mod cron;
+mod dead_letters;
 mod holders;
+mod job_calls;
+mod job_ids;
+mod job_pause;
 mod jobs;
 mod members;
 mod pace;
@@ -43,11 +51,12 @@ use std::time::Duration;
 
 use zk_client::{Decoder as _, Json};
 use zk_model::{NodeState, TreeModel, parent_of};
-use zk_proto::{TxnHeader, Zxid};
+use zk_proto::{SessionId, TxnHeader, Xid, Zxid};
 use zk_recipes::cache::Snapshot;
 
 use super::{CoveragePoint, InvariantChecker};
 use crate::apps::workloads::basic::{FENCED_PATH, LOCKS_ROOT, PRESENCE_ROOT, SHARED_LIST_PATH};
+use crate::apps::workloads::jobs::JOBS_PATH;
 use crate::apps::workloads::shared_work::WorkReport;
 use crate::apps::{AppReport, MirrorId};
 use crate::schedule::{ClientIndex, SimTime};
@@ -123,7 +132,8 @@ impl InvariantChecker {
                 .for_each(|state| self.record_coverage(state)),
             Err((job, (check, what))) => {
                 let reports = self.recipes.recent_reports(&job);
-                self.fail_check(now, check, what + &reports);
+                let calls = self.recipes.recent_reports(JOBS_PATH);
+                self.fail_check(now, check, what + &reports + &calls);
             }
         }
     }
@@ -131,7 +141,7 @@ impl InvariantChecker {
     /// Checks that no good job has waited for too long since the end of all faults.
     pub(crate) fn check_job_waits(&mut self, now: SimTime) {
         if let Some(since) = self.fault_free_since
-            && let Err((job, what)) = self.recipes.jobs.check_waits(now, since)
+            && let Err((job, what)) = self.recipes.jobs.check_waits(now, &self.model, since)
         {
             let reports = self.recipes.recent_reports(job);
             self.fail_check(now, "R19", what + &reports);
@@ -165,7 +175,7 @@ impl InvariantChecker {
             "R15",
             cron::check_final_state(model, recipes.starting_deadline),
         )?;
-        let jobs = recipes.jobs.check_final_state();
+        let jobs = recipes.jobs.check_final_state(model);
         jobs.map_err(|(job, what)| ("R16", what + &recipes.recent_reports(job)))
     }
 
@@ -192,11 +202,16 @@ impl RecipeChecker {
         named("R21", self.rest.check_writes(now))
     }
 
+    pub(crate) fn on_write_sent(&mut self, app: ClientIndex, session: SessionId, xid: Xid) {
+        self.jobs.calls.on_write_sent(app, session, xid);
+    }
+
     /// Forgets the wishes and the mirrors of an application that crashed.
     pub(crate) fn on_app_crashed(&mut self, app: ClientIndex) {
         self.wanted_nodes.retain(|_, (owner, _)| *owner != app);
         self.mirrors.retain(|(owner, _), _| *owner != app);
         self.barriers.on_app_crashed(app);
+        self.jobs.calls.on_app_crashed(app);
         self.values.on_app_crashed(app);
         self.members.on_app_crashed(app);
         self.work
@@ -292,6 +307,9 @@ impl RecipeChecker {
                 Ok(None)
             }
             AppReport::Job(name, report) => self.jobs.on_report(&name, report),
+            AppReport::JobCall(report) => {
+                named("R24", self.jobs.on_call_report(model, app, report)).map(|()| None)
+            }
             AppReport::Returned(report) => {
                 named("R22", self.pace.on_return(now, report)).map(|()| None)
             }
