@@ -311,7 +311,7 @@ impl RecipeChecker {
                 named("R24", self.jobs.on_call_report(model, app, report)).map(|()| None)
             }
             AppReport::Returned(report) => {
-                named("R22", self.pace.on_return(now, report)).map(|()| None)
+                named("R22", self.pace.on_return(now, &report)).map(|()| None)
             }
             AppReport::Failed(what) => Err(("R6", format!("app {app}: {what}"))),
         }

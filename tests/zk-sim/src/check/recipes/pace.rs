@@ -15,7 +15,7 @@ pub(super) struct PaceChecker {
 }
 
 impl PaceChecker {
-    pub(super) fn on_return(&mut self, now: SimTime, report: ReturnReport) -> Result<(), String> {
+    pub(super) fn on_return(&mut self, now: SimTime, report: &ReturnReport) -> Result<(), String> {
         let key = (report.item.clone(), report.member.clone());
         let times = self.returns.entry(key).or_default();
         times.drain(..times.partition_point(|time| *time + PACE_WINDOW <= now));
