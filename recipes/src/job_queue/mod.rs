@@ -244,7 +244,8 @@ impl<T> JobQueue<T> {
     /// Deletes all ready, all delayed or all dead jobs, and returns their number. It leaves a ready
     /// job that a worker has claimed, or whose last attempt has crashed without a record.
     ///
-    /// The call acts on one listing, so jobs that enter the state later stay.
+    /// The call acts on one listing, so jobs that enter the state later stay. If a worker claims a
+    /// job during the call, the job is either deleted before its handler is called, or it runs.
     ///
     /// # Errors
     /// As [`delete`](Self::delete); some jobs may be deleted by then.
