@@ -8,5 +8,6 @@ pub use crate::job_queue::document::is_job_document;
 pub use crate::job_queue::record::{id_of_timed_job, parse_job_record};
 pub use crate::layout::{
     Access, CRON_ELECTION, Contender, ContenderQueue, Family, ItemKey, JOB_QUEUE_PAUSE,
-    JobDirectory, LockKind, Position, REVOKE_REQUEST, Rank, parse_job_time,
+    JobDirectory, LockKind, LockRecipe, Position, REVOKE_REQUEST, Rank, SemaphoreDirectories,
+    is_lease_name, is_reserved_name, parse_job_time,
 };

@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use zk_client::{ErrorKind, Node, Result};
 use zk_proto::EphemeralOwner;
 use zk_proto::path::{join, split};
-use zk_recipes::__private::{Access, CRON_ELECTION, ContenderQueue, Family};
+use zk_recipes::__private::{CRON_ELECTION, ContenderQueue, LockRecipe, SemaphoreDirectories};
+use zk_recipes::Layout;
 use zk_recipes::cron::CronStatus;
 use zk_recipes::queue::QueueFormat;
 
@@ -169,7 +170,7 @@ async fn detect_recipe(
     let has = |name: &str| names.iter().any(|other| other == name);
     let state = if is_part_of_other_recipe(zk, path, names).await? {
         None
-    } else if has("locks") && has("leases") {
+    } else if SemaphoreDirectories::are_among(names) {
         Some(read_semaphore(zk, path).await?)
     } else if has("entries") && has("taken") {
         let items = join(path, "entries");
@@ -298,34 +299,26 @@ async fn read_lock_or_election(
 ) -> RecipeState {
     let contenders = queue.contenders();
     let names = contenders.iter().map(|contender| contender.name());
-    // Either the readers at the front hold the lock together, or the first contender holds it.
-    let holders = queue.readers().max(1);
+    let holders = queue.holder_count();
     let (holding, waiting) = (names.clone().take(holders), names.skip(holders));
     let (holding, waiting): (Vec<_>, Vec<_>) = (holding.collect(), waiting.collect());
-    let is_election = contenders.iter().any(|contender| {
-        contender.family() == Family::LeaderElectionSupport || contender.name().contains("latch-")
-    });
-    let has_writers = contenders
-        .iter()
-        .any(|contender| contender.name().contains("__WRIT__"));
-    let has_readers = contenders
-        .iter()
-        .any(|contender| contender.access() == Access::Shared);
     let contest = HoldersAndWaiters {
         holding: holding.len(),
         holders: read_recipe_nodes(zk, path, holding).await,
         waiting: waiting.len(),
         waiters: read_recipe_nodes(zk, path, waiting).await,
     };
-    match (is_election, has_readers || has_writers) {
-        (true, _) => RecipeState::Election(contest),
-        (false, true) => RecipeState::ReadWriteLock(contest),
-        (false, false) => RecipeState::Lock(contest),
+    match queue.recipe() {
+        LockRecipe::Lock => RecipeState::Lock(contest),
+        LockRecipe::ReadWriteLock => RecipeState::ReadWriteLock(contest),
+        LockRecipe::Election => RecipeState::Election(contest),
+        LockRecipe::Semaphore => RecipeState::Semaphore(contest),
     }
 }
 
 async fn read_semaphore(zk: &UserHandle, path: &str) -> Result<RecipeState> {
-    let (leases, locks) = (join(path, "leases"), join(path, "locks"));
+    let directories = SemaphoreDirectories::new(path, Layout::Curator);
+    let (leases, locks) = (directories.leases, directories.queue);
     let (holding, waiting) = (
         child_names(zk, &leases).await?,
         child_names(zk, &locks).await?,

@@ -71,6 +71,20 @@ impl Layout {
     }
 }
 
+/// A recipe with holders and waiters, as far as the names of its znodes show it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LockRecipe {
+    /// A mutex. A leader selector, and kazoo's election and write lock, use the same names.
+    Lock,
+    /// A lock with a reader, or with Curator's name for a writer.
+    ReadWriteLock,
+    /// A leader latch, or ZooKeeper's `LeaderElectionSupport`.
+    Election,
+    /// A semaphore. Only its directories show that, because its queue is a mutex.
+    Semaphore,
+}
+
 /// The libraries that share a form of names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
@@ -318,6 +332,33 @@ impl<'a> ContenderQueue<'a> {
     pub fn readers(&self) -> usize {
         let is_reader = |contender: &&Contender<'_>| contender.access == Access::Shared;
         self.contenders.iter().take_while(is_reader).count()
+    }
+
+    /// The number of holders: either the readers at the front, or the first contender.
+    #[must_use]
+    pub fn holder_count(&self) -> usize {
+        self.readers().max(1).min(self.contenders.len())
+    }
+
+    /// Returns the recipe that creates such names.
+    #[must_use]
+    pub fn recipe(&self) -> LockRecipe {
+        let has_label =
+            |contender: &Contender<'_>, kind| contender.name.contains(Layout::Curator.label(kind));
+        let is_candidate = |contender: &Contender<'_>| {
+            contender.family == Family::LeaderElectionSupport
+                || has_label(contender, LockKind::Latch)
+        };
+        let is_reader_or_writer = |contender: &Contender<'_>| {
+            contender.access == Access::Shared || has_label(contender, LockKind::Write)
+        };
+        if self.contenders.iter().any(is_candidate) {
+            LockRecipe::Election
+        } else if self.contenders.iter().any(is_reader_or_writer) {
+            LockRecipe::ReadWriteLock
+        } else {
+            LockRecipe::Lock
+        }
     }
 
     /// Returns a family whose clients cannot order the names of `layout`. Such a client may hold

@@ -9,15 +9,20 @@ mod job;
 pub(crate) mod json;
 mod name;
 pub(crate) mod payload;
+mod semaphore;
 
 pub(crate) use contender::LEASE_HOLDER;
-pub use contender::{Access, Contender, ContenderQueue, Family, Layout, LockKind, Position};
+pub use contender::{
+    Access, Contender, ContenderQueue, Family, Layout, LockKind, LockRecipe, Position,
+};
 pub(crate) use instance::is_same_registration;
 pub use instance::{ServiceInstance, ServiceType, UriPart, UriSpec};
 pub use item::{ItemKey, QueueFormat, Rank};
 pub use job::{JOB_QUEUE_PAUSE, JobDirectory, parse_job_time};
 pub(crate) use job::{READY_JOB_PREFIX, parse_job_id_text, timed_job_name};
 pub use name::{escape_name, unescape_name};
+pub(crate) use semaphore::LEASE_PREFIX;
+pub use semaphore::{SemaphoreDirectories, is_lease_name};
 
 /// Precedes the label of a client that waits for several permits of a semaphore.
 pub(crate) const MANY_PERMITS_PREFIX: &str = "many-";
@@ -37,6 +42,7 @@ pub(crate) fn child_path(directory: &str, name: &str) -> String {
 
 /// Whether the client or a recipe has created this child for its own bookkeeping. Such a child is
 /// not an item, a member or a contender.
-pub(crate) fn is_reserved_name(name: &str) -> bool {
+#[must_use]
+pub fn is_reserved_name(name: &str) -> bool {
     name.starts_with(".zk-")
 }

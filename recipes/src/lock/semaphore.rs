@@ -28,7 +28,8 @@ use crate::guard::guard;
 use crate::guard::held_nodes::{HeldNodes, delete_owned_node};
 use crate::guard::lock_metrics::record_lock_times;
 use crate::layout::{
-    ContenderQueue, Layout, LockKind, MANY_PERMITS_PREFIX, child_path, is_reserved_name,
+    ContenderQueue, LEASE_PREFIX, LockKind, MANY_PERMITS_PREFIX, SemaphoreDirectories,
+    is_reserved_name,
 };
 use crate::lock::lock_queue::{
     LockQueue, LockWaiter, Participant, WaiterPosition, create_if_held, list_children,
@@ -137,10 +138,8 @@ impl Semaphore {
         let zk = zk.as_handle();
         let path = path.into();
         let zk = &zk.for_recipe(&path, AclRule::Directory);
-        let (queue, leases) = match options.layout {
-            Layout::Kazoo => (format!("{path}-__lock__"), path.clone()),
-            _ => (child_path(&path, "locks"), child_path(&path, "leases")),
-        };
+        let SemaphoreDirectories { queue, leases } =
+            SemaphoreDirectories::new(&path, options.layout);
         Self {
             queue: LockQueue::new(zk, queue, options.clone()),
             leases: LockQueue::new(zk, leases, options).for_resource(Resource::Permit),
@@ -514,9 +513,6 @@ fn parse_binary_limit(data: &[u8]) -> Option<u32> {
 /// If the queue is longer than this, a waiter does not try to overtake, because it would have to
 /// list all contenders. At this length, the list has about 60 KB.
 const LISTED_CONTENDERS_MAX: u32 = 1024;
-
-/// The names of Curator's leases begin with this text. The sequence number follows.
-const LEASE_PREFIX: &str = "lease-";
 
 guard! {
     /// One or more permits of a [`Semaphore`]. Its [`Term`](crate::Term) ends when the client loses
