@@ -15,10 +15,10 @@ use zk_client::Client;
 use zk_recipes::lock::Limit;
 use zk_recipes::{Barrier, Layout, LockOptions, Semaphore};
 use zk_testkit::{FaultProxy, Frame, FrameContent, TestServer};
-use zk_tests::RecipeAgent;
+use zk_tests::{RecipeAgent, binary_path};
 
 use super::curator::CuratorProgram;
-use crate::common::python_command;
+use crate::common::{python_command, run_command};
 
 /// The session timeouts of processes that survive the test, and of those that do not.
 const LONG_SESSION_MS: &str = "60000";
@@ -98,6 +98,45 @@ async fn a_contended_semaphore_keeps_its_limit_together_with_other_libraries() {
             _ = futures::future::join_all((0..=LIMIT).map(contend)) => {}
             () = contend_in_library => {}
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn zk_holders_lists_the_holders_and_waiters_of_other_libraries() {
+    for (library, layout) in [
+        (RecipeLibrary::java(), "curator"),
+        (RecipeLibrary::Python, "kazoo"),
+    ] {
+        let server = start_server().await;
+        let start = |id| library.start_agent(&server, LONG_SESSION_MS, layout, id);
+        let (mut holder, mut waiter) = tokio::join!(start("first"), start("second"));
+        for (held, wanted) in CONFLICTING_RECIPES {
+            holder.call("take", held, held).await;
+            let request = waiter.send_request("take", wanted, held).await;
+            with_timeout(&request.what, request.watch_set).await;
+        }
+        let mut sessions = BTreeSet::new();
+        for (held, _) in CONFLICTING_RECIPES {
+            let mut zk = Command::new(binary_path("zk"));
+            zk.args(["--json", "--server", &server.connect_string()]);
+            zk.args(["holders", &format!("/{held}")]);
+            let run = tokio::task::spawn_blocking(move || run_command(&mut zk, "").0);
+            let report: serde_json::Value = serde_json::from_str(&run.await.unwrap()).unwrap();
+            let holders = report["holders"].as_array().unwrap().iter();
+            let holders = holders.filter(|holder| holder["may_be_waiting"] != true);
+            let waiters = report["waiters"].as_array().unwrap();
+            assert_eq!((holders.count(), waiters.len()), (1, 1), "{report}");
+            if held == "selector" {
+                assert_eq!(report["holders"][0]["id"], "first", "{report}");
+            }
+            sessions
+                .insert(["holders", "waiters"].map(|key| report[key][0]["session"].to_string()));
+        }
+        assert_eq!(
+            sessions.len(),
+            1,
+            "one process holds everything: {sessions:?}"
+        );
     }
 }
 

@@ -25,6 +25,9 @@ pub(crate) enum CliError {
     /// The path in `--server` does not exist.
     #[error("Node does not exist: {0}, the path of --server")]
     ChrootMissing(String),
+    /// No child of the znode is a holder or a waiter.
+    #[error("{0} is not a lock, a semaphore or an election: no child of it is a holder or waiter")]
+    NotALock(String),
     /// No server has a role.
     #[error("none of the servers serves clients")]
     NoServingServer,
@@ -91,6 +94,7 @@ impl CliError {
             | Self::InvalidData(_)
             | Self::NodeMissing(_)
             | Self::ChrootMissing(_)
+            | Self::NotALock(_)
             | Self::Io(_)
             | Self::Other(_) => 1,
         }
@@ -119,6 +123,9 @@ impl CliError {
             Self::ChrootMissing(path) => Some(format!(
                 "correct the path, or create it: run zk create {path} with a --server that has \
                  no path"
+            )),
+            Self::NotALock(path) => Some(format!(
+                "name the parent of the clients' znodes; to find it: zk tree {path}"
             )),
             Self::Unreachable(_) => Some(
                 "start a server, name another one with --server, or wait for one with \

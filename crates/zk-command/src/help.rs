@@ -13,7 +13,8 @@ const GROUPS: [(&str, &str); 3] = [
     ),
     (
         "Recipes",
-        "lock rwlock semaphore elect cron barrier jobs queue counter config group discover task",
+        "lock rwlock semaphore elect holders cron barrier jobs queue counter config group \
+         discover task",
     ),
     (
         "Operating",

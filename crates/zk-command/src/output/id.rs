@@ -6,7 +6,7 @@ use serde::{Serialize, Serializer};
 
 /// A zxid or a session id. In JSON it is hexadecimal text, such as `"0x1f"`, because JavaScript
 /// rounds numbers above 2^53. Small ids are text too, so a field always has the same type.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct HexId(pub(crate) i64);
 
 impl fmt::Display for HexId {

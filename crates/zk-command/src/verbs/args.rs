@@ -159,6 +159,17 @@ pub(crate) enum Verb {
     /// Join a group, or print its members
     #[command(subcommand)]
     Group(GroupVerb),
+    /// Print who holds a lock, a semaphore or a leadership, and who waits
+    ///
+    /// This also works for the znodes of Curator and kazoo. A leader selector and kazoo's election
+    /// appear as locks. The id is the data of a client's znode, and "since" is its creation.
+    ///
+    /// zk delete on a holder's znode passes the lock to the next waiter. That does not stop the
+    /// holder's process, so stop the process first.
+    Holders {
+        /// The path that the clients lock
+        path: String,
+    },
     /// Add, print, retry or delete the jobs of a job queue, or pause it
     #[command(subcommand)]
     Jobs(JobsVerb),

@@ -3,6 +3,7 @@
 mod args;
 mod config;
 pub(crate) mod dump;
+mod holders;
 mod jobs;
 mod node;
 mod quota;
@@ -106,6 +107,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             })?)
         }
         Verb::Group(verb) => recipes::run_group_verb(session, out, verb).await,
+        Verb::Holders { path } => holders::print_holders(session, out, &path).await,
         Verb::Jobs(verb) => jobs::run_jobs_verb(session, out, verb).await,
         Verb::Listquota { path } => quota::list(session, out, &path).await,
         Verb::Ls {

@@ -7,6 +7,7 @@ mod cron;
 mod doctor;
 mod dump;
 mod file_tools;
+mod holders;
 mod inspect;
 mod jobs;
 mod lost_data;
