@@ -138,6 +138,11 @@ impl CliSession {
         &self.zk
     }
 
+    /// The options with which the session was opened.
+    pub(crate) const fn options(&self) -> &GlobalOptions {
+        &self.options
+    }
+
     /// The whole tree.
     pub(crate) fn root_handle(&self) -> &Client {
         &self.root

@@ -2,6 +2,7 @@
 //! 3.9.5).
 
 use clap::Args;
+use futures::future::join_all;
 use serde_json::json;
 use zk_client::{ErrorKind, Handle};
 use zk_proto::path::{join, parent_of};
@@ -9,8 +10,10 @@ use zk_proto::quota::{
     INITIAL_STATS_TEXT, LIMITS_NODE_NAME, QUOTA_PATH, QuotaText, QuotaValues, STATS_NODE_NAME,
     UNLIMITED,
 };
+use zk_survey::ReportedValues;
 
-use crate::error::{CliError, Result};
+use crate::ensemble::EnsembleAccess;
+use crate::error::{CliError, Result, print_notice};
 use crate::output::{MessageOutput, Printer, TextOrJson};
 use crate::session::CliSession;
 
@@ -110,6 +113,9 @@ pub(super) async fn set(
             .await?;
     }
     warn_if_exceeded(zk, out, &quota, &limits).await?;
+    if limit.hard_count.or(limit.hard_bytes).is_some() {
+        warn_if_not_enforced(session, out).await;
+    }
     Ok(out.print_if_json(json!({ "path": path, "limits": limits.limit_entries() }))?)
 }
 
@@ -134,6 +140,31 @@ async fn warn_if_exceeded(zk: &Handle, out: Printer, quota: &str, limits: &Quota
         }
     }
     Ok(())
+}
+
+/// Prints a warning if a server in `--server` reports that it enforces no hard limit. Apache's
+/// server does not report that, and neither does a server whose whitelist lacks `conf`.
+async fn warn_if_not_enforced(session: &CliSession, out: Printer) {
+    // The quota is set, so the command must not fail any more.
+    let Ok(access) = EnsembleAccess::new(session.options()) else {
+        return;
+    };
+    let queries = access.named_addresses().iter().map(async |address| {
+        let conf = access.send_word_to(address, "conf").await.ok()?;
+        let is_enforced: bool = ReportedValues::parse_conf(&conf)
+            .value("enforceQuota")
+            .ok()?;
+        (!is_enforced).then(|| address.to_string())
+    });
+    let servers: Vec<_> = join_all(queries).await.into_iter().flatten().collect();
+    if !servers.is_empty() {
+        let warning = format_args!(
+            "warning: writes above the hard limit are only logged, because enforceQuota=false on \
+             {}; set enforceQuota=true on all servers, and make a rolling restart",
+            servers.join(", ")
+        );
+        print_notice(out.is_json(), warning);
+    }
 }
 
 /// Rejects a quota above or below another one, because servers use only the nearest quota.

@@ -226,6 +226,21 @@ async fn acls_quotas_and_identities_are_shown() {
 }
 
 #[tokio::test]
+async fn a_hard_limit_that_the_server_does_not_enforce_causes_a_warning() {
+    for is_enforced in [false, true] {
+        let server = TestServer::start_with(|config| config.core.enforce_quota = is_enforced);
+        let server = server.await.unwrap();
+        run_zk(&server, "create /a").await.text();
+        for (flag, is_hard) in [("-n", false), ("-N", true), ("-B", true)] {
+            let run = run_zk(&server, &format!("setquota {flag} 5 /a")).await;
+            assert_eq!(run.text(), "");
+            let has_warning = run.err.contains("set enforceQuota=true on all servers");
+            assert_eq!(has_warning, is_hard && !is_enforced, "{flag}: {}", run.err);
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_tree_is_printed_with_branches() {
     let server = TestServer::start().await.unwrap();
     for path in ["/a", "/a/b", "/a/c", "/a/b/d"] {
