@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 use zk_client::{ErrorCode, ErrorKind, OpCode, Outcome};
 use zk_proto::path::parent_of;
 
+use crate::session::CONFIG_PATH;
+
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
@@ -256,6 +258,9 @@ fn describe_error(error: &zk_client::Error) -> String {
         ErrorKind::NoChildrenForEphemerals => {
             format!("Ephemerals cannot have children: {path} ({parent} is ephemeral)")
         }
+        ErrorKind::NoAuth if error.op() == OpCode::RECONFIG => {
+            format!("Insufficient permission : {CONFIG_PATH} (reconfig)")
+        }
         ErrorKind::NoAuth => format!("Insufficient permission : {path} ({})", error.op().name()),
         ErrorKind::InvalidAcl => format!("Acl is not valid : {path}"),
         ErrorKind::NotReadOnly => format!("Not a read-only call: {path}"),
@@ -280,6 +285,10 @@ fn client_error_hint(error: &zk_client::Error) -> Option<String> {
         ErrorKind::BadVersion => {
             format!("it has changed; read it again with zk stat {path}, and use the new version")
         }
+        ErrorKind::NoAuth if error.op() == OpCode::RECONFIG => format!(
+            "authenticate as the super user, with --auth-file, --sasl-user or --tls-cert; other \
+             users need the permission w in zk getAcl {CONFIG_PATH}"
+        ),
         ErrorKind::NoAuth => {
             format!("list who may do it: zk getAcl {path}; log in with --auth-file or addauth")
         }

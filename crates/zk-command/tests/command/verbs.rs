@@ -241,6 +241,17 @@ async fn a_hard_limit_that_the_server_does_not_enforce_causes_a_warning() {
 }
 
 #[tokio::test]
+async fn a_refused_reconfig_names_the_znode_and_the_super_user() {
+    let server = TestServer::start().await.unwrap();
+    let proxy = server.proxy().await.unwrap();
+    let _refusal = proxy.inject_error(zk_proto::OpCode::RECONFIG, zk_proto::ErrorCode::NO_AUTH);
+    let line = format!("--server {} reconfig -remove 3", proxy.address());
+    let run = run_zk(&server, &line).await;
+    run.assert_exit(1, "Insufficient permission : /zookeeper/config (reconfig)");
+    run.assert_exit(1, "authenticate as the super user");
+}
+
+#[tokio::test]
 async fn a_tree_is_printed_with_branches() {
     let server = TestServer::start().await.unwrap();
     for path in ["/a", "/a/b", "/a/c", "/a/b/d"] {
