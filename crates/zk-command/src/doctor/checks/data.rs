@@ -75,8 +75,6 @@ pub(super) fn check_disk_space(examination: &EnsembleExamination, outcome: &mut 
             DiskSpace::read(server, "log_dir")?,
         ])
     });
-    let advice = "A full disk stops the server. Enlarge the disk, or free space with zk files \
-                  purge and zk files quarantine.";
     for (server, [data, log]) in disks {
         let (name, disk) = if log.used_percent() > data.used_percent() {
             ("dataLogDir", log)
@@ -92,8 +90,27 @@ pub(super) fn check_disk_space(examination: &EnsembleExamination, outcome: &mut 
         };
         let free = HumanBytes(disk.free_bytes);
         let found = format!("the disk of {name} is {percent} % full: only {free} are free");
-        outcome.add_at(server, severity, &found, advice);
+        outcome.add_at(server, severity, &found, &advise_on_full_disk(server));
     }
+}
+
+/// Names a command only if the server has files that the command can remove.
+fn advise_on_full_disk(server: &ServerSurvey) -> String {
+    let mut advice =
+        "A full disk stops the server. Enlarge the disk, or remove the files of other \
+                      processes."
+            .to_owned();
+    if server.metric("autopurge_enabled") == Ok(0) {
+        advice += " The server does not purge, so run zk files purge.";
+    }
+    let copies = ["quarantined_committed_copies", "quarantined_corrupt_copies"];
+    if copies
+        .iter()
+        .any(|name| matches!(server.metric::<u64>(name), Ok(1..)))
+    {
+        advice += " zk files quarantine list shows copies that also take space.";
+    }
+    advice + " Never delete a log or a snapshot by hand."
 }
 
 pub(super) fn check_disk_size(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {

@@ -182,6 +182,9 @@ conf | snapshot.trust.empty=true | Warning durability: zk3:1: snapshot.trust.emp
 conf | txnLog.acceptHoles=true | Warning durability: zk3:1: txnLog.acceptHoles=true
 mntr | data_dir_free_bytes=3 | Problem disk_space: zk3:1: the disk of dataDir is 97 % full:
 mntr | log_dir_free_bytes=15 | Warning disk_space: zk3:1: the disk of dataLogDir is 85 % full:
+mntr | data_dir_free_bytes=3 | files of other processes. Never delete a log
+mntr | data_dir_free_bytes=3 autopurge_enabled=0 | so run zk files purge
+mntr | data_dir_free_bytes=3 quarantined_corrupt_copies=1 | zk files quarantine list shows copies
 mntr | log_dir_total_bytes=0 | Skipped disk_space: zk3:1
 mntr | disk_space_low=1 | Warning disk_space: zk3:1: the disk of dataDir is 84 % full:
 conf | dataLogDirFileSystem=memory | Problem file_system: zk3:1
