@@ -147,8 +147,10 @@ pub(crate) fn retry_if_full<T>(
             Ok(false) => {
                 tracing::error!(
                     path = %error.path.display(),
-                    "the disk is full, and the server may delete nothing more: enlarge the disk, \
-                     or see `zk files quarantine list` and `zk files purge --dry-run`"
+                    "the disk is full, and the server may delete nothing more: enlarge the disk \
+                     or remove the files of other processes, but no log or snapshot; `zk files \
+                     purge` helps only if autopurge is off, and `zk files quarantine` only if it \
+                     lists a copy"
                 );
                 return Err(error);
             }
