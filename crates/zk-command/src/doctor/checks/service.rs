@@ -305,8 +305,14 @@ pub(super) fn check_tree_size(examination: &EnsembleExamination, outcome: &mut C
             );
             outcome.add_at(server, severity, &found, &advice);
         } else if percent >= TREE_PERCENT_MAX {
+            let consequence = if percent < FULL_TREE_PERCENT {
+                "When it reaches 90 %, writes that add data will fail."
+            } else {
+                "The tree is full: data may use only 90 %, so writes that add more fail."
+            };
             let advice = format!(
-                "From 90 %, writes fail. {} The limit comes from {}. The largest subtrees: {}.",
+                "{consequence} {} The limit comes from {}. The largest subtrees: {}. To look \
+                 below them, use zk getAllChildrenNumber PATH or zk files snapshot-top FILE PATH.",
                 prepend_restart(server, "Delete znodes, or add memory."),
                 name_limiting_members(&sizes, applied_limit.unwrap_or(limit)),
                 describe_subtrees(server)

@@ -210,8 +210,10 @@ mntr | tls_reload_failed=1 | Warning certificates: zk3:1
 mntr | process_resident_memory_bytes=81 | Warning memory: zk3:1: it uses 81 B of 100 B
 mntr | tree_bytes=70 | Warning tree_size: zk3:1: its tree has 70 %
 mntr | tree_bytes=8 tree_limit_bytes=80 | Warning tree_size: zk3:1: its tree has 10 %
+mntr | tree_bytes=87 | When it reaches 90 %, writes that add data will fail
 mntr | tree_bytes=89 | Problem tree_size: zk3:1
-mntr | tree_bytes=89 memory_fragmentation_bytes=25 | writes fail. Delete znodes, or add memory
+mntr | tree_bytes=89 | The tree is full
+mntr | tree_bytes=89 memory_fragmentation_bytes=25 | add more fail. Delete znodes, or add memory
 mntr | tree_bytes=89 memory_fragmentation_bytes=26 | not enough: Delete znodes, or add memory
 mntr | process_resident_memory_bytes=81 memory_fragmentation_bytes=26 | a rolling restart frees
 mntr | tree_bytes=89 memory_fragmentation_bytes=26 | a rolling restart frees that memory
