@@ -11,7 +11,7 @@ use std::sync::Arc;
 use clap::Args;
 use tokio::net::TcpStream;
 use zk_client::{ClientConfig, ClientLogin, StoreFile, TlsConfig};
-use zk_tls::{MaybeTlsStream, TlsContext};
+use zk_tls::{CertificateInfo, MaybeTlsStream, TlsContext};
 
 use crate::client_config::ClientProperties;
 use crate::credentials::{SASL_PASSWORD_VARIABLE, TLS_PASSWORD_VARIABLE};
@@ -101,6 +101,13 @@ impl Connector {
 
     pub(crate) const fn has_tls(&self) -> bool {
         self.0.is_some()
+    }
+
+    /// The certificate that expires first in the chain that zk presents.
+    pub(crate) fn own_certificate(&self) -> Option<CertificateInfo> {
+        let chain = self.0.as_ref()?.own_chain();
+        let certificates = chain.iter().filter_map(|der| CertificateInfo::parse(der));
+        certificates.min_by_key(|certificate| certificate.not_after_s)
     }
 
     pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<MaybeTlsStream> {

@@ -44,6 +44,8 @@ pub(super) struct EnsembleExamination {
     pub(super) member_ports: PortProbes,
     /// When the certificate of a server's client port expires, by the name of the server.
     pub(super) certificate_ends_s: BTreeMap<String, i64>,
+    /// The subject of the certificate with which zk connects, and when the certificate expires.
+    pub(super) own_certificate_end_s: Option<(String, i64)>,
     /// How far the clock of each named server is at least ahead of this machine's.
     pub(super) clock_offsets_ms: BTreeMap<String, SurveyResult<i64>>,
     /// The answer of each named server to `link`.
@@ -108,7 +110,9 @@ pub(super) async fn examine_ensemble(access: &EnsembleAccess) -> EnsembleExamina
         read_clock_offsets(access, &survey),
         read_links(access, &survey),
     );
+    let own_certificate = access.connector.own_certificate();
     EnsembleExamination {
+        own_certificate_end_s: own_certificate.map(|own| (own.subject, own.not_after_s)),
         survey,
         earlier_survey,
         tree,

@@ -79,6 +79,18 @@ async fn the_settings_for_tls_and_sasl_have_their_effect() {
     }
 }
 
+/// The servers would reject this certificate, so the check must not depend on their answers.
+#[tokio::test]
+async fn the_doctor_finds_that_its_own_certificate_has_expired() {
+    let mut zk = Command::new(env!("CARGO_BIN_EXE_zk"));
+    let args = expand("--server=127.0.0.1:1 --tls-ca=@ca.pem --tls-cert=@expired.pem doctor");
+    zk.args(args.split(' '));
+    zk.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let run = wait_for_output(zk.kill_on_drop(true).spawn().unwrap()).await;
+    let expected = "the certificate with which zk connects, CN=expired, has expired";
+    assert!(run.out.contains(expected), "{run:?}");
+}
+
 /// The only identity of the super user is its SASL login, and the admin port is off.
 #[tokio::test]
 async fn a_backup_needs_only_the_options_of_every_other_command() {

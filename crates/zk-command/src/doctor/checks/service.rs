@@ -400,14 +400,28 @@ pub(super) fn check_certificates(examination: &EnsembleExamination, outcome: &mu
         }
         let shown_s = examination.certificate_ends_s.get(&server.name()).copied();
         let end_s = reported_s.into_iter().chain(shown_s).min();
-        let when =
-            match end_s.map(|end_s| end_s.saturating_sub(examination.now_s).div_euclid(86_400)) {
-                Some(..0) => "has expired".to_owned(),
-                Some(days @ ..CERTIFICATE_DAYS_MIN) => format!("expires within {} days", days + 1),
-                _ => continue,
-            };
-        let found = format!("a certificate or revocation list {when}");
-        outcome.add_at(server, Problem, &found, advice);
+        if let Some(when) = end_s.and_then(|end_s| describe_expiry(end_s, examination.now_s)) {
+            let found = format!("a certificate or revocation list {when}");
+            outcome.add_at(server, Problem, &found, advice);
+        }
+    }
+    if let Some((subject, end_s)) = &examination.own_certificate_end_s
+        && let Some(when) = describe_expiry(*end_s, examination.now_s)
+    {
+        let found = format!("the certificate with which zk connects, {subject}, {when}");
+        let advice = "The servers reject an expired certificate. Renew the file in --tls-cert, \
+                      ZK_TLS_CERT or the client's key store, on each machine that uses it.";
+        outcome.add(Problem, &found, advice);
+    }
+}
+
+/// Returns `None` if enough time is left.
+fn describe_expiry(end_s: i64, now_s: i64) -> Option<String> {
+    match end_s.saturating_sub(now_s).div_euclid(86_400) {
+        ..0 => Some("has expired".to_owned()),
+        0 => Some("expires within a day".to_owned()),
+        days @ ..CERTIFICATE_DAYS_MIN => Some(format!("expires within {} days", days + 1)),
+        _ => None,
     }
 }
 

@@ -117,6 +117,7 @@ fn examine(count: u8, change: impl Fn(&mut ServerAnswers)) -> EnsembleExaminatio
             unresolved_hosts: Vec::new(),
         },
         certificate_ends_s: BTreeMap::from([("zk1:1".to_owned(), NOW_S + 14 * 86_400)]),
+        own_certificate_end_s: Some(("CN=admin".to_owned(), NOW_S + 14 * 86_400)),
         now_s: NOW_S,
     }
 }
@@ -282,6 +283,15 @@ fn a_protection_in_another_place_prevents_a_finding() {
     });
     behind_firewall.member_ports.open_ports.clear();
     assert_eq!(print_findings(&behind_firewall), "");
+}
+
+#[test]
+fn the_own_certificate_must_not_expire_soon() {
+    let mut examination = examine(3, |_| {});
+    examination.own_certificate_end_s = Some(("CN=admin".to_owned(), NOW_S + 3600));
+    let expected = "Problem certificates: the certificate with which zk connects, CN=admin, \
+                    expires within a day";
+    assert_finds(&examination, expected);
 }
 
 #[test]
