@@ -65,6 +65,27 @@ impl DoctorReport {
             .filter(move |finding| finding.severity == severity)
     }
 
+    /// During an outage, the warnings that cannot explain it share one line. Otherwise they would
+    /// push the problems off the screen.
+    fn write_warnings(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut problems = self.with_severity(FindingSeverity::Problem);
+        let has_outage = problems.any(|finding| checks::OUTAGE_CHECKS.contains(&finding.check));
+        let mut postponed = Vec::new();
+        for finding in self.with_severity(FindingSeverity::Warning) {
+            if has_outage && checks::POSTPONABLE_CHECKS.contains(&finding.check) {
+                postponed.push(finding.check);
+            } else {
+                writeln!(out, "warning ({}): {finding}\n", finding.check)?;
+            }
+        }
+        postponed.dedup();
+        if !postponed.is_empty() {
+            let text = "these can wait until all members serve. --json shows them now.";
+            writeln!(out, "warnings ({}): {text}\n", postponed.join(", "))?;
+        }
+        Ok(())
+    }
+
     /// Writes one line for all checks that were skipped for the same cause.
     fn write_skipped(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
@@ -90,9 +111,7 @@ impl Printable for DoctorReport {
         for finding in self.with_severity(FindingSeverity::Problem) {
             writeln!(out, "problem ({}): {finding}\n", finding.check)?;
         }
-        for finding in self.with_severity(FindingSeverity::Warning) {
-            writeln!(out, "warning ({}): {finding}\n", finding.check)?;
-        }
+        self.write_warnings(out)?;
         self.write_skipped(out)?;
         if !self.passed.is_empty() {
             writeln!(out, "passed: {}\n", self.passed.join(", "))?;

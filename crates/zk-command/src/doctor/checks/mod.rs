@@ -99,6 +99,21 @@ pub(super) const CHECKS: &[DoctorCheck] = &[
     check("whitelist", access::check_whitelist, READ_SETTINGS),
 ];
 
+/// A problem in one of these checks means that a member does not serve.
+pub(super) const OUTAGE_CHECKS: [&str; 2] = ["leader", "member"];
+/// The warnings of these checks neither cause nor explain an outage.
+pub(super) const POSTPONABLE_CHECKS: [&str; 9] = [
+    "metrics",
+    "ignored_keys",
+    "reconfig",
+    "root_acl",
+    "sessions",
+    "super_user",
+    "quorum_ports",
+    "encryption",
+    "whitelist",
+];
+
 /// Returns the findings of all checks, the worst first.
 pub(super) fn run_checks(examination: &EnsembleExamination) -> Vec<CheckFinding> {
     let survey = &examination.survey;

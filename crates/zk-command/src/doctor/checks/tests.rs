@@ -12,7 +12,9 @@ use zk_survey::{
 };
 
 use super::*;
+use crate::doctor::DoctorReport;
 use crate::doctor::examination::PortProbes;
+use crate::output::Printable as _;
 
 const NOW_S: i64 = 1_000_000;
 const SRVR: &str = "Zookeeper version: 3.9.5-zk-server.1, built on 2026\nZxid: 0x100000109\n";
@@ -292,6 +294,33 @@ fn the_own_certificate_must_not_expire_soon() {
     let expected = "Problem certificates: the certificate with which zk connects, CN=admin, \
                     expires within a day";
     assert_finds(&examination, expected);
+}
+
+#[test]
+fn warnings_that_cannot_explain_an_outage_share_one_line_during_it() {
+    let print = |examination: &EnsembleExamination| {
+        let report = DoctorReport {
+            servers: Vec::new(),
+            findings: run_checks(examination),
+            passed: Vec::new(),
+        };
+        let mut text = Vec::new();
+        report.write_text(&mut text).unwrap();
+        String::from_utf8(text).unwrap()
+    };
+    let mut examination = examine(3, |answers| {
+        answers.conf += " exportsMetrics=false hasSuperUser=false";
+        answers.mntr += " avg_fsynctime=80.2";
+    });
+    assert!(print(&examination).contains("warning (super_user): "));
+    stop_server(&mut examination, 2, UnknownReason::NotServing);
+    let text = print(&examination);
+    assert!(text.contains("warnings (metrics, super_user): "), "{text}");
+    assert!(text.contains("warning (syncs): "), "{text}");
+    assert!(!text.contains("warning (super_user): "), "{text}");
+    for name in OUTAGE_CHECKS.iter().chain(&POSTPONABLE_CHECKS) {
+        assert!(CHECKS.iter().any(|check| check.name == *name), "{name}");
+    }
 }
 
 #[test]
