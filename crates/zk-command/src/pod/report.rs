@@ -39,7 +39,8 @@ impl ReportRequest {
         })
     }
 
-    /// Whether an answer of a name server leads only to the caller.
+    /// Whether DNS has `found` addresses for the caller's host name, and all of them are the
+    /// caller's. An outdated record still has the address of an earlier pod.
     pub(super) fn matches(&self, found: &[IpAddr]) -> bool {
         !found.is_empty() && found.iter().all(|address| self.addresses.contains(address))
     }
