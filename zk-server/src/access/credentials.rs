@@ -21,7 +21,8 @@ use crate::security::check_client_certificate;
 pub(crate) struct Credentials {
     pub(crate) peer: IpAddr,
     server: Arc<ServerContext>,
-    /// It has no rights, because only the core knows them.
+    /// The field `rights` is empty here, because the rights depend on the ACLs in the tree. A check
+    /// that needs them reads them from the core, and fills them into a copy.
     caller: Caller,
     proof: Proof,
 }

@@ -82,7 +82,8 @@ impl OpCounts {
         self.total.fetch_add(1, Relaxed);
     }
 
-    /// The counter of an operation, which its variants share. Authentication has no counter.
+    /// Returns the counter of an operation, or `None` if it has none, as for authentication.
+    /// Related opcodes share one counter: `create2` counts as `create`, for example.
     #[inline]
     pub(crate) fn counter(&self, op: OpCode) -> Option<&AtomicU64> {
         let op = match op {
