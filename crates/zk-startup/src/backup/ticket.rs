@@ -136,8 +136,11 @@ pub fn clock_epoch() -> u32 {
     u32::try_from(seconds.saturating_sub(EPOCH_ORIGIN_SECONDS)).unwrap_or(u32::MAX)
 }
 
-/// An epoch that is at least 32,768 above `known`, for a history that is ahead of the clock. The
-/// distance covers elections that the known zxid does not show.
+/// Returns an epoch that is at least 32,768 above the epoch `known`.
+///
+/// A restore usually takes its epoch from the [clock](clock_epoch). It uses this function if the
+/// old data already has a higher epoch. The old ensemble may have held more elections after
+/// `known`, each with a new epoch. The gap keeps the restored zxids above those too.
 #[must_use]
 pub const fn epoch_above(known: u32) -> u32 {
     (known / EPOCH_INCREMENT + 2).saturating_mul(EPOCH_INCREMENT)
