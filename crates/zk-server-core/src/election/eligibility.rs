@@ -22,8 +22,11 @@ pub(super) enum Disqualification {
     Void,
     /// The sender votes for nobody.
     NoCandidate,
-    /// The sender is a voter that follows without a vote, so its leader does not count it. The vote
-    /// of an observer that a reconfig makes a voter does count: the future voters may need it.
+    /// The sender is a voter in the active membership, but reports OBSERVING. Its leader does not
+    /// count its acknowledgements, so the sender is no part of that leader's quorum.
+    ///
+    /// This does not apply to an observer that a pending reconfig makes a voter. Its vote counts,
+    /// because the new voters may need it for their quorum.
     Observing,
     /// This server could not follow the candidate, or is the candidate and distrusts its own data.
     Excluded,
