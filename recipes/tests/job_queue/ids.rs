@@ -66,7 +66,7 @@ async fn follow_through_all_moves(zk: &Client, jobs: &JobQueue<u32>, id: JobId) 
     assert!(dead.name.ends_with(&id.to_string()));
     let node = zk.get(format!("/jobs/dead/{}", dead.name)).await.unwrap();
     let document: serde_json::Value = serde_json::from_slice(&node.data).unwrap();
-    assert_eq!(document["id"], id.to_string());
+    assert_eq!(document.get("id").unwrap(), &id.to_string());
 
     assert_eq!(jobs.retry(id).await, Ok(true));
     let attempt = worker.next_attempt().await;
