@@ -346,7 +346,7 @@ async fn change_all(
     let reason = match (action, state) {
         _ if changed == listed => "",
         (JobAction::Retry, JobState::Delayed) => "; the others have never failed, or have moved",
-        (_, JobState::Ready) => "; the others have begun",
+        (_, JobState::Ready) => "; the others have begun, or another client has removed them",
         _ => "; another client has moved or deleted the others",
     };
     Ok(out.print(&TextOrJson {
