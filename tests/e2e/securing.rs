@@ -108,6 +108,9 @@ fn a_new_ensemble_is_secured_and_its_certificates_are_renewed() {
             .min(1)
     };
     wait_for_value("reloads", &1, count_reloads);
+    let old_certificate = page.run("cat admin.crt", &mut ensemble);
+    page.follow("Renew the administrator's certificate", &mut ensemble);
+    assert_ne!(page.run("cat admin.crt", &mut ensemble), old_certificate);
     assert_secured(&mut page, &mut ensemble);
 }
 
