@@ -9,7 +9,7 @@ use zk_tests::{
     create, read_synced_tree,
 };
 
-use super::securing::prepare_curl;
+use super::securing::{give_files_to, prepare_curl};
 use crate::common::{SESSION_TIMEOUT, WAIT_MAX, connect, create_persistent};
 
 fn ensemble_settings() -> EnsembleSettings {
@@ -154,17 +154,27 @@ fn a_deleteall_is_undone_while_the_ensemble_runs() {
 }
 
 #[test]
-fn the_last_member_with_data_restores_the_ensemble() {
-    let (mut ensemble, _) = start_with_data(&ensemble_settings());
+fn the_last_member_serves_alone_and_grows_to_three() {
+    let settings = ensemble_settings()
+        .with_joining_member(ServerKind::Ours)
+        .with_joining_member(ServerKind::Ours);
+    let (mut ensemble, page) = start_with_data(&settings);
     let expected = tree_of(&ensemble, 3);
     ensemble.kill_each(&[1, 2]);
-    for sid in [1, 2] {
-        ensemble.wipe_data(sid);
+    for sid in [4, 5] {
+        give_files_to(&mut ensemble, sid);
     }
-    ensemble.stop(3);
-    let heading = "Recover from the loss of a majority";
-    read_page()
-        .replace("recovered.zk", "backup.zk")
-        .follow(heading, &mut ensemble);
-    restore_and_compare(&mut ensemble, &expected);
+    // The members share one machine, so their settings name their hosts.
+    let page = page.replace("sed -E '", "sed -E 's/=zk3$/=zk$id/; ");
+    let survivor = ensemble.address(3).ip().to_string();
+    let new_host = format!("{}$id", survivor.strip_suffix('3').unwrap());
+    let printed = page
+        .replace("zk$id", &new_host)
+        .replace("sleep 40", "true")
+        .follow("Recover from the loss of a majority", &mut ensemble);
+    assert!(printed.ends_with("loss of the quorum: 1\n"), "{printed}");
+    for sid in [3, 4, 5] {
+        let changed = ["/zookeeper/config"];
+        assert_same_tree("recovered", &tree_of(&ensemble, sid), &expected, &changed);
+    }
 }

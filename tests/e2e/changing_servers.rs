@@ -15,10 +15,8 @@ use crate::common::{WAIT_MAX, connect, create_persistent, run_command, wait_for_
 
 fn read_page() -> GuidePage {
     // The members share one machine, so their settings name their hosts.
-    GuidePage::read("docs/operators/changing-servers.md").replace(
-        "dynamicConfigFile)/d",
-        "dynamicConfigFile)/d; s/=zk1$/=zk4/",
-    )
+    GuidePage::read("docs/operators/changing-servers.md")
+        .replace("sed -E '", "sed -E 's/=zk1$/=zk4/; ")
 }
 
 /// Three members of this kind. The fourth server is no member.
