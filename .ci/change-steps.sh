@@ -51,7 +51,7 @@ check_slow() {
 }
 
 check_e2e() {
-    install_debian_packages strace curl jq openssl prometheus
+    install_debian_packages strace curl jq openssl prometheus iproute2 nftables
     run_suite e2e
 }
 
