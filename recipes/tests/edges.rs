@@ -161,9 +161,9 @@ async fn an_idle_consumer_finds_an_item_that_was_unreadable_when_it_arrived() {
     let server = start_server_on_real_clock().await;
     let client = ProxiedClient::connect(&server).await;
     let zk = &client.zk;
+    zk.ensure("/q").await.unwrap();
     let mut items = Queue::new(zk, "/q").items();
     assert!(run_until_blocked(zk, items.next()).await.is_none());
-    zk.ensure("/q").await.unwrap();
     let closed = [Acl::new(Perms::ADMIN, Id::new("world", "anyone"))];
     let item = zk
         .create("/q/queue-", "")
