@@ -123,6 +123,7 @@ use store::{JobStore, JobTarget};
 /// - An idle worker receives about 350 bytes for each job, and claims it after a random delay of up
 ///   to 50 ms. With `zk-server`, a worker neither lists nor watches a backlog, unless it skips a
 ///   job that it cannot decode or write.
+/// - While a job is delayed, each worker reads the ensemble's clock every 30 s, which is one write.
 /// - A directory has 2³¹ sequence numbers. When `ready` has used half of them, a worker deletes it
 ///   and creates it again with its jobs, in one transaction. The worker waits with this until the
 ///   ready jobs fit into half a request, and do not change for a moment. It logs warnings
@@ -263,7 +264,7 @@ impl<T> JobQueue<T> {
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request. It is safe to retry
-    /// the call.
+    /// the call. The pause is an empty znode, so a full quota on the number of znodes refuses it.
     ///
     /// # Cancel safety
     /// If you drop the future, the queue may be paused.
@@ -274,7 +275,7 @@ impl<T> JobQueue<T> {
     /// Ends a [pause](Self::pause). Does nothing if the queue is not paused.
     ///
     /// # Errors
-    /// As [`pause`](Self::pause).
+    /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
     ///
     /// # Cancel safety
     /// If you drop the future, the pause may have ended.
