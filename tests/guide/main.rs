@@ -81,7 +81,7 @@ impl Effect {
             ("jobs.md", "deliver_webhooks") => ("/jobs/webhooks/done", ""),
             ("jobs.md", "import_files") => ("/jobs/imports/done", ""),
             ("jobs.md", "run_relay") => ("/jobs/receipts/ready/qn-0000000000", "17"),
-            ("jobs.md", "main") => ("/jobs/sms/done", ""),
+            ("jobs.md", "send_messages") => ("/jobs/sms/done", ""),
             ("jobs.md", "send_newsletters") => ("/schedules/newsletter", "next_time"),
             ("jobs.md", "send_receipts") => ("/jobs/receipts/done", ""),
             ("queues.md", "ship_orders") => ("/orders-claims", ""),
