@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use zk_proto::{LOG_HEADER_BYTES, TxnRecord, Zxid};
+use zk_proto::{TxnRecord, Zxid};
 
 use crate::directories::DataDirectories;
 use crate::error::IoContext;
@@ -359,7 +359,7 @@ impl StoredHistory {
         // The mark comes first. A running server then has all marked transactions in these logs.
         let (mark, mut milestones) = read_mark_unless_copied(fs, log_dir)?;
         let mut logs = names::list_logs(fs, log_dir)?;
-        let replayed = replay_logs(
+        replay_logs(
             &self.dirs,
             base,
             unreadable_snapshots,
@@ -367,30 +367,7 @@ impl StoredHistory {
             mark,
             &mut milestones,
             into,
-        );
-        if let Err(RecoverError::Corrupt { path, offset, .. }) = &replayed
-            && let Some(log) = logs.last().filter(|newest| newest.path == *path)
-            && mark.is_none_or(|mark| (mark.log, mark.offset) <= (log.zxid, *offset))
-            && self.was_appended_during_replay(path, *offset)?
-        {
-            return Ok(());
-        }
-        Ok(replayed.map(drop)?)
-    }
-
-    /// Whether an entry that the replay could not read is complete now. A running server can
-    /// append between two reads. The replay then sees zeros before later entries, as after
-    /// corruption.
-    fn was_appended_during_replay(&self, log: &Path, entry_offset: u64) -> Result<bool, IoError> {
-        for item in TxnLogReader::open(&*self.dirs.fs, log)? {
-            if let TxnLogItem::Txn { offset, record, .. } = item?
-                && offset == entry_offset
-                && record.is_ok()
-            {
-                // An error in the first entry can come before the replay of the older logs.
-                return Ok(entry_offset > LOG_HEADER_BYTES as u64);
-            }
-        }
-        Ok(false)
+        )?;
+        Ok(())
     }
 }

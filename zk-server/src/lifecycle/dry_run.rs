@@ -29,7 +29,7 @@ pub async fn check_start(config: &Config) -> Result<Vec<String>, ServerError> {
     check_addresses(config)?;
     // The log would report changes that do not happen.
     let mut warnings = with_default(NoSubscriber::new(), || {
-        // A running server can purge or extend a file during the first attempt.
+        // A running server can purge or create a file during the first attempt.
         check_data(config).or_else(|_| check_data(config))
     })?;
     warnings.extend(find_foreign_file(config));

@@ -129,8 +129,8 @@ pub(crate) struct LogScanner {
 enum ScanState {
     Header,
     Entry,
-    /// The file after something unreadable, without the zeros at its end.
-    AfterUnreadable {
+    /// The rest of the file, without the zeros at its end.
+    Rest {
         bytes: Bytes,
         offset: u64,
     },
@@ -189,7 +189,7 @@ impl LogScanner {
         let found = match &self.state {
             ScanState::Header => self.scan_header()?,
             ScanState::Entry => self.scan_entry()?,
-            ScanState::AfterUnreadable { .. } => self.scan_after_unreadable(),
+            ScanState::Rest { .. } => self.scan_rest(),
             ScanState::Finished => return Ok(None),
         };
         match &found {
@@ -248,20 +248,29 @@ impl LogScanner {
         };
         let offset = self.stream.offset();
         let rest = self.read_rest()?;
+        if let LogEntry::Complete { .. } = decode_entry(&rest) {
+            // A running server has written this entry since the stream read its place. The server
+            // writes in order, so `rest` has no gap.
+            self.state = ScanState::Rest {
+                bytes: rest,
+                offset,
+            };
+            return Ok(self.scan_rest());
+        }
         let found = self.classify_bad_entry(&rest, offset, what);
         self.resume_after(&found, &rest, offset);
         Ok(found)
     }
 
-    fn scan_after_unreadable(&mut self) -> ScannedPart {
-        let ScanState::AfterUnreadable { bytes, offset } =
+    fn scan_rest(&mut self) -> ScannedPart {
+        let ScanState::Rest { bytes, offset } =
             std::mem::replace(&mut self.state, ScanState::Finished)
         else {
             unreachable!("called only in state Rest")
         };
         let what = match decode_entry(&bytes) {
             LogEntry::Complete { consumed, .. } => {
-                self.state = ScanState::AfterUnreadable {
+                self.state = ScanState::Rest {
                     bytes: bytes.slice(consumed..),
                     offset: offset + consumed as u64,
                 };
@@ -280,7 +289,7 @@ impl LogScanner {
     fn resume_after(&mut self, found: &ScannedPart, rest: &Bytes, offset: u64) {
         if let ScannedPart::Unreadable(unreadable) = found {
             let skipped = usize::try_from(unreadable.bytes).unwrap_or(usize::MAX);
-            self.state = ScanState::AfterUnreadable {
+            self.state = ScanState::Rest {
                 bytes: rest.slice(skipped.min(rest.len())..),
                 offset: offset + unreadable.bytes,
             };

@@ -1,7 +1,7 @@
 //! Copies of a running server's directory. The copied files are of different times.
 
 use zk_storage::memory::MemoryFileSystem;
-use zk_storage::{FileSystem, OpenMode, RecoverError};
+use zk_storage::{FileSystem, OpenMode, RecoverError, TxnLogItem, TxnLogReader};
 
 use crate::common::{
     EPOCH_1, EPOCH_2, StartFailure, StorageServer, config, data_path, recovered_last_zxid,
@@ -59,6 +59,25 @@ fn a_copy_of_a_running_server_contains_everything_acknowledged_before_it() {
             }
         }
     }
+}
+
+/// The reader has buffered the zeros at the end of the log when the server overwrites them.
+#[test]
+fn a_log_that_grows_while_it_is_read_is_not_corrupt() {
+    let (disk, mut server) = StorageServer::on_empty_disk();
+    server.append([1, 2]);
+    let mut reader = TxnLogReader::open(&disk, &data_path("log.1")).unwrap();
+    assert!(matches!(reader.next(), Some(Ok(TxnLogItem::Header(_)))));
+    server.append([3, 4]);
+
+    let mut zxids = Vec::new();
+    for item in reader {
+        match item.unwrap() {
+            TxnLogItem::Txn { record, .. } => zxids.push(record.unwrap().header.zxid.0),
+            item => assert!(matches!(item, TxnLogItem::End { .. }), "{item:?}"),
+        }
+    }
+    assert_eq!(zxids, [1, 2, 3, 4]);
 }
 
 /// `cp -a` leaves the files of an earlier copy in the same place. Here, both copies are made while

@@ -1,5 +1,6 @@
 //! A restore is atomic, and keeps the old data. Reading a history for it changes nothing.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use zk_proto::quorum::ClusterId;
@@ -149,17 +150,21 @@ fn an_entry_that_a_server_completes_during_the_replay_is_no_corruption() {
     let complete = disk.content(&log).unwrap();
     let mut seen = complete.clone();
     seen[second_offset..][..20].fill(0);
-    let read = |later: &[u8]| {
+    let count_txns = |later: &[u8]| {
         disk.put_file(&log, &seen);
-        open_history(&disk).read_logs(Zxid::ZERO, &mut TxnCallback(|| disk.put_file(&log, later)))
+        let count = Cell::new(0);
+        let mut sink = TxnCallback(|| {
+            count.set(count.get() + 1);
+            disk.put_file(&log, later);
+        });
+        let read = open_history(&disk).read_logs(Zxid::ZERO, &mut sink);
+        read.ok().map(|_| count.get())
     };
-    assert!(
-        read(&complete).is_err(),
-        "the entry was acknowledged before the replay"
-    );
+    assert_eq!(count_txns(&seen), None);
+    assert_eq!(count_txns(&complete), Some(3));
     disk.lose_file(&mark);
-    assert!(read(&seen).is_err());
-    read(&complete).unwrap();
+    assert_eq!(count_txns(&seen), None);
+    assert_eq!(count_txns(&complete), Some(3));
 }
 
 /// Calls a function for each replayed transaction.
