@@ -147,6 +147,9 @@ pub(crate) struct NetPlan {
 /// A client's timeout must be this many times the mean network delay. With a shorter one, clients
 /// often leave servers that are merely slow, and begin new sessions without end.
 pub(crate) const TIMEOUT_TO_DELAY_RATIO: u32 = 24;
+/// The same for the holder of a lease. A renewal takes six messages, and can have as little as a
+/// fifth of the timeout.
+const LEASE_TO_DELAY_RATIO: u32 = 100;
 
 impl NetPlan {
     /// The longest delay without a fault.
@@ -469,6 +472,11 @@ impl SimulationPlan {
     /// Whether a session timeout is below [`TIMEOUT_TO_DELAY_RATIO`].
     pub(crate) fn is_session_too_short(&self, timeout: Duration) -> bool {
         timeout < self.net.jitter_mean * TIMEOUT_TO_DELAY_RATIO
+    }
+
+    /// Whether the usual delays of the network can cost the applications their leases without end.
+    pub(crate) fn are_leases_too_short(&self) -> bool {
+        self.apps.session_timeout < self.net.jitter_mean * LEASE_TO_DELAY_RATIO
     }
 
     pub(crate) const fn has_short_memory(&self) -> bool {

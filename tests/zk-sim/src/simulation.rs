@@ -618,6 +618,8 @@ impl Simulation {
             recipes.begin_rest(now);
         }
         let has_declines = recipes.has_declines();
+        let keeps_losing_leases =
+            self.ctx.plan.are_leases_too_short() && recipes.has_recent_fault(now);
         self.ctx.checker.check_holders_at_rest(now);
         let resting = SimulationPhase::Resting(now + REST_TIMEOUT + QUIET_TIME);
         match self.phase {
@@ -667,6 +669,10 @@ impl Simulation {
             SimulationPhase::Resting(_) if has_declines => self.phase = resting,
             SimulationPhase::Resting(_) if problem.is_none() && self.is_at_rest() => {
                 self.check_final_state();
+                self.phase = SimulationPhase::Scripted;
+            }
+            // On this network the faults never end, so no rest can follow them.
+            SimulationPhase::Resting(until) if now >= until && keeps_losing_leases => {
                 self.phase = SimulationPhase::Scripted;
             }
             SimulationPhase::PowerCut(_) if problem.is_none() && self.is_drained() => {

@@ -193,6 +193,10 @@ impl RecipeChecker {
         self.rest.begin(now);
     }
 
+    pub(crate) fn has_recent_fault(&self, now: SimTime) -> bool {
+        self.rest.has_recent_fault(now)
+    }
+
     pub(crate) fn has_declines(&self) -> bool {
         self.rest.has_declines()
     }

@@ -68,6 +68,12 @@ impl RestChecker {
         self.since = self.since.map(|_| now);
     }
 
+    /// Whether the last fault has left the applications too little time to come to rest.
+    pub(super) fn has_recent_fault(&self, now: SimTime) -> bool {
+        self.since
+            .is_some_and(|since| now < since + REST_TIMEOUT + QUIET_TIME)
+    }
+
     /// Allows a workload this number of writes in each period. The first and the last period can
     /// lie partly in the [`QUIET_TIME`].
     pub(super) fn allow_writes(&mut self, path: &'static str, count: usize, period: Duration) {
