@@ -144,10 +144,10 @@ use store::{JobStore, JobTarget};
 /// for the server's `limits.treeBytes`.
 ///
 /// # Metrics
-/// With the feature `metrics`, each worker exports the numbers of [`stats`](Self::stats) every 15
-/// s. The counter `zk_recipes_jobs_total` counts the attempts by `result`: `done`, `failed`,
-/// `dead`, `snoozed`, `interrupted` or `lost`. The [crate's documentation](crate) lists all
-/// metrics.
+/// With the feature `metrics`, each worker exports the numbers of [`stats`](Self::stats) every
+/// 15 s, which costs one write while a job is ready. The counter `zk_recipes_jobs_total` counts the
+/// attempts by `result`: `done`, `failed`, `dead`, `snoozed`, `interrupted` or `lost`. The
+/// [crate's documentation](crate) lists all metrics.
 pub struct JobQueue<T> {
     store: Arc<JobStore>,
     args: PhantomData<fn(T) -> T>,

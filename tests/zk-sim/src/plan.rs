@@ -144,6 +144,9 @@ pub(crate) struct NetPlan {
     pub(crate) unread_bytes_max: usize,
 }
 
+/// The most applications in a simulation.
+pub(crate) const APPS_MAX: u64 = 4;
+
 /// A client's timeout must be this many times the mean network delay. With a shorter one, clients
 /// often leave servers that are merely slow, and begin new sessions without end.
 pub(crate) const TIMEOUT_TO_DELAY_RATIO: u32 = 24;
@@ -389,7 +392,7 @@ impl SimulationPlan {
         let random = &mut random;
         let tick = Duration::from_millis(random.log_uniform(100, 500));
         let session_timeout = tick * narrow_to_u32(random.between(4, 20));
-        let count = random.between(2, 4);
+        let count = random.between(2, APPS_MAX);
         let workloads = RecipeWorkload::draw_some(random);
         let workloads = only.map_or(workloads, |only| vec![only]);
         let load = u32::try_from(workloads.len()).expect("few workloads");

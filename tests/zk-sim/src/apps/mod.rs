@@ -29,6 +29,9 @@ use traffic::TrafficDecoder;
 use zk_proto::SessionId;
 use zk_recipes::simulation::{with_acl_poll_interval, with_random_seed, with_time_of_day};
 
+/// The znodes with which recipes find out whether a write was applied.
+pub(crate) const MARKERS_ROOT: &str = "/.zk-markers";
+
 /// The times of day of two applications differ by less than this.
 pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_millis(200);
 /// The time of day at which a simulation begins: 2030-01-01.

@@ -19,7 +19,8 @@ use super::handlers::{HandlerResult, StopBehaviour};
 use super::job_operator::{Operator, OperatorPlan};
 use super::job_producer::{ProducerPlan, produce_jobs};
 use crate::apps::task::AppTask;
-use crate::apps::{AppReport, HeldResource};
+use crate::apps::{AppReport, HeldResource, MARKERS_ROOT};
+use crate::plan::APPS_MAX;
 
 pub(crate) const JOBS_PATH: &str = "/jobs";
 /// The name of a job that never fails begins with this.
@@ -36,6 +37,8 @@ pub(crate) const UNDECODABLE_JOB: &str = "undecodable";
 /// The longest backoff, and the longest delay of a job that is not throttled.
 const DELAY_MAX: Duration = Duration::from_secs(3);
 const THROTTLE_DELAY: Duration = Duration::from_secs(3600);
+/// How often a worker exports the numbers of its queue.
+const METRICS_INTERVAL: Duration = Duration::from_secs(15);
 /// An attempt takes about this time.
 const WORK_TIME: Duration = Duration::from_millis(100);
 
@@ -97,14 +100,22 @@ pub(super) fn start(task: &mut AppTask) {
         has_foreign_jobs: random.chance(300),
         has_undecodable_jobs: random.chance(250),
     };
+    let has_stuck_ready_jobs = operator.stays_paused || producer.has_undecodable_jobs;
     if max_jobs.is_some() {
         // Throttled jobs can fill the queue for longer than the simulation lasts. So a put either
         // gives up, or waits for an operator. R7 then demands that the put continues.
-        let has_stuck_ready_jobs = operator.stays_paused || producer.has_undecodable_jobs;
         operator.makes_room = !has_stuck_ready_jobs && random.chance(600);
         if !operator.makes_room {
             producer.put_timeout = DELAY_MAX;
         }
+    }
+    if has_stuck_ready_jobs {
+        // With the feature `metrics`, each worker reads the clock for the age of the oldest job.
+        task.report(AppReport::PeriodicWrites {
+            path: MARKERS_ROOT,
+            count: usize::try_from(APPS_MAX).expect("few applications"),
+            period: METRICS_INTERVAL,
+        });
     }
 
     // Two workers that run one job each could not keep up with their producers.

@@ -19,6 +19,7 @@ use serde_json::Value;
 use zk_model::{NodeChange, NodeChangeKind, TreeModel};
 use zk_proto::TxnHeader;
 
+use crate::apps::MARKERS_ROOT;
 use crate::schedule::SimTime;
 
 /// The time until each item has its last holder. The session of a crashed member lasts up to 10 s,
@@ -28,8 +29,6 @@ pub(crate) const REST_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const QUIET_TIME: Duration = Duration::from_secs(10);
 /// A decline ends at most this much later than the failures have lasted.
 const FIRST_DECLINE_TIME: Duration = Duration::from_secs(90);
-/// The znodes with which recipes find out whether a write was applied.
-const MARKERS_ROOT: &str = "/.zk-markers";
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct RestChecker {
