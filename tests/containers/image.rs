@@ -43,7 +43,7 @@ fn docker_inspect(object: &str, format: &str) -> String {
 }
 
 #[test]
-fn the_image_has_less_than_70_megabytes() {
+fn the_release_image_is_within_its_size_limit() {
     let bytes: u64 = docker_inspect(image_name(), "{{.Size}}").parse().unwrap();
     assert!(bytes < 70_000_000, "{bytes} bytes");
 }
