@@ -28,6 +28,30 @@ fn node_name(path: &str) -> String {
     path.rsplit('/').next().unwrap_or_default().to_owned()
 }
 
+// --- connections that the server has closed ---
+
+/// Whether the client first writes or first reads depends on the number of its earlier steps.
+#[tokio::test(start_paused = true)]
+async fn a_failed_write_loses_no_reply_that_has_arrived() {
+    for earlier_requests in 0..8 {
+        let (fake, zk, mut connection) = connect().await;
+        for _ in 0..earlier_requests {
+            let earlier = zk.delete("/earlier").submit();
+            connection.expect_delete("/earlier").await;
+            earlier.await.unwrap();
+        }
+        let answered = zk.delete("/answered").submit();
+        connection.expect_delete("/answered").await;
+        drop(connection);
+        let _unanswered = zk.delete("/unanswered").submit();
+        answered.await.unwrap();
+
+        // The client notices the end of the connection long before its read timeout.
+        let reconnected = fake.accept(FIRST_SESSION_ID);
+        timeout(Duration::from_secs(1), reconnected).await.unwrap();
+    }
+}
+
 // --- creates whose reply is lost ---
 
 #[tokio::test(start_paused = true)]

@@ -48,6 +48,8 @@ pub(super) struct ServerConnection {
     stream: ServerStream,
     /// The received bytes that are not a complete frame yet.
     input: BytesMut,
+    /// False after a failed write.
+    is_writable: bool,
     /// `None` without SASL, and after the login.
     #[cfg(feature = "sasl")]
     login: Option<PendingLogin>,
@@ -208,16 +210,20 @@ impl Driver {
     }
 
     /// Writes as much of the session's output as the connection takes.
-    pub(super) fn write(&mut self, now: Duration) {
+    ///
+    /// A failed write does not end the connection, because the server's last replies may still be
+    /// unread. A read reports the end after these replies.
+    pub(super) fn write(&mut self) {
         while let Some(connection) = &mut self.connection
+            && connection.is_writable
             && !self.session.output_buffer().is_empty()
         {
             match connection.stream.try_write(self.session.output_buffer()) {
                 Ok(written) => self.session.output_buffer().advance(written),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) => {
-                    self.on_connection_lost(now, &error);
-                    self.perform_actions(now);
+                    tracing::debug!(target: "zk_client", %error, "a write failed");
+                    connection.is_writable = false;
                 }
             }
         }
@@ -300,6 +306,7 @@ fn dial_server(server: ServerAddress, dialer: Dialer, time_limit: Duration) -> D
         let connection = ServerConnection {
             stream: connect(&server, &dialer, time_limit).await?,
             input: BytesMut::new(),
+            is_writable: true,
             #[cfg(feature = "sasl")]
             login: PendingLogin::begin(&server, &dialer).await?,
         };
@@ -311,7 +318,10 @@ fn dial_server(server: ServerAddress, dialer: Dialer, time_limit: Duration) -> D
 /// Waits until the connection can be read or, if `writing` is set, written.
 pub(super) async fn wait_until_ready(connection: Option<&mut ServerConnection>, writing: bool) {
     match connection {
-        Some(connection) => connection.stream.ready(writing).await,
+        Some(connection) => {
+            let writing = writing && connection.is_writable;
+            connection.stream.ready(writing).await;
+        }
         None => std::future::pending().await,
     }
 }

@@ -283,7 +283,7 @@ impl Driver {
             if self.session.is_stopped() {
                 break;
             }
-            self.write(now);
+            self.write();
             self.update_probe(now);
             self.reset_timer(now, &mut timer);
 
