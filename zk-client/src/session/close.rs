@@ -116,13 +116,13 @@ impl<T> Session<T> {
     /// Sends closeSession, and extends the deadline for its reply.
     fn send_close_session(&mut self, now: Duration) {
         let reply_timeout = CLOSE_REPLY_TIMEOUT.max(self.measured_write_timeout());
+        let entry = PendingRequest::internal(RequestOrigin::Close, Request::CloseSession);
+        self.send(now, entry);
         if let Some(closing) = &mut self.closing {
             closing.is_close_sent = true;
             let drain_end = closing.deadline.max(now);
             closing.deadline = drain_end.saturating_add(reply_timeout);
         }
-        let entry = PendingRequest::internal(RequestOrigin::Close, Request::CloseSession);
-        self.send(now, entry);
     }
 
     /// Whether the client must still wait before it can end. The server answers all earlier

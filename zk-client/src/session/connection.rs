@@ -227,8 +227,14 @@ impl<T> Session<T> {
         }
     }
 
-    /// Sends a request on the connection. Drops it if there is no connection.
+    /// Sends a request on the connection. Drops it if there is no connection, or after
+    /// closeSession.
     pub(super) fn send(&mut self, now: Duration, mut entry: PendingRequest<T>) {
+        // The server ignores these requests. If it closes its socket without reading them, TCP
+        // resets the connection, and the reply to closeSession can be lost.
+        if self.is_close_sent() {
+            return;
+        }
         let adapted = self.adapt_to_server(&mut entry.request);
         if let Err(kind) = adapted {
             let zxid = self.seen_history.last_zxid;

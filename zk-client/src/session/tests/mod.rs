@@ -1641,6 +1641,26 @@ fn closing_waits_for_requests_and_deletions() {
 }
 
 #[test]
+fn no_request_follows_close_session() {
+    let mut harness = SessionHarness::connected();
+    harness.watch_persistently(1, "/w", 5);
+    harness.session.add_lease(1);
+    harness.session.close(harness.now, Duration::MAX);
+    let sent = take_sent_ops(&mut harness);
+    assert_eq!(sent[0].1, OpCode::CLOSE_SESSION);
+
+    // The terms have ended, so the recipes drop their watchers and znodes.
+    harness.session.unwatch(harness.now, WatcherId(1));
+    enqueue_cleanup(&mut harness, path_cleanup_target("/b"), Some(1), None);
+    harness.tick(harness.session.timeout() / 6);
+    assert_eq!(take_sent_ops(&mut harness), []);
+
+    harness.reply(sent[0].0, 7, Ok(&Response::Empty));
+    let (_, report, _) = take_stop_action(&mut harness).unwrap();
+    assert!(report.session_closed);
+}
+
+#[test]
 fn closing_without_a_server_ends_at_its_deadline_and_fails_everything() {
     let mut harness = SessionHarness::connected();
     harness.watch_persistently(1, "/w", 5);
