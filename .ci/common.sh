@@ -7,8 +7,9 @@ python=$PWD/target/ci/python
 export ZK_TESTS_PYTHON=$python/bin/python
 dist=$PWD/target/dist
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-published_crates=(zk-proto zk-tls zk-sasl zk-survey zk-client zk-recipes zk-server-core zk-storage zk-startup zk-console
-    zk-server zk-command zk-testkit-macros zk-testkit)
+last_release_commit=7337c03e
+published_crates=(zk-proto zk-text zk-tls zk-sasl zk-survey zk-client zk-recipes zk-server-core zk-storage zk-startup
+    zk-inspect zk-console zk-server zk-command zk-testkit-macros zk-testkit)
 # The exit code of a step that this machine cannot run.
 skipped=77
 # Line numbers make a build slower, and nobody debugs here.
@@ -58,7 +59,14 @@ install_apache_and_clients() {
 }
 
 install_container_tools() {
-    install_debian_packages docker-compose jq zookeeper libzookeeper-java default-jdk-headless
+    install_debian_packages jq zookeeper libzookeeper-java default-jdk-headless
+    install_compose
+}
+
+# Debian has Compose 1, which cannot speak to Docker 29. So this version comes first in the path.
+install_compose() {
+    install_conda_packages docker-compose
+    PATH=$PWD/target/ci/conda/docker-compose/bin:$PATH
 }
 
 install_chart_tools() {

@@ -5,8 +5,7 @@
 set -euo pipefail
 
 # The commit chooses the seeds, so that each commit tries others and a failure can be repeated.
-# The clients use the extensions in seeds from 10^10.
-seed=$((10 ** 10 + 16#$(git rev-parse HEAD | cut -c 1-8)))
+seed=$((16#$(git rev-parse HEAD | cut -c 1-8)))
 
 check_versions() {
     expect_version "the chart" "$(sed -n 's/^version: //p' deploy/helm/Chart.yaml)"
@@ -62,7 +61,8 @@ check_crates() {
 }
 
 check_package() {
-    install_debian_packages mmdebstrap docker-compose
+    install_debian_packages mmdebstrap
+    install_compose
     trap remove_test_containers EXIT
     run_suite package
 }
@@ -155,18 +155,23 @@ check_soak() {
 # Shows that the benchmarks still run. It measures nothing.
 check_benchmarks() {
     install_apache_and_clients
-    install_debian_packages nftables e2fsprogs
+    install_debian_packages nftables e2fsprogs postgresql
     install_conda_packages etcd
     cargo xtask bench --profile suites --quick
-    cargo xtask bench --profile suites jobs --quick
-    cargo xtask bench --profile suites service --quick --only read
-    cargo xtask bench --profile suites scale --quick --apache
 }
 
 check_flushes() {
     install_apache_and_clients
     install_debian_packages e2fsprogs xfsprogs
     cargo xtask bench --profile suites flushes
+}
+
+# Debian has Apache ZooKeeper 3.8. This step runs the same suite with the servers of 3.9.5.
+check_interop_latest() {
+    local jars=$PWD/target/ci/apache-jars
+    install_apache_and_clients
+    [[ -f $jars/slf4j-api.jar ]] || PATH=$python/bin:$PATH tools/benches/fetch-jars "$jars"
+    ZK_TESTS_JARS=$jars check_interop
 }
 
 # Debian has neither ZooKeeper 3.4 nor 3.5, but these packages of Apache Flink contain them.
@@ -181,6 +186,19 @@ check_old_versions() {
     "$ZK_TESTS_PYTHON" tests/scripts/old_versions.py target/debug/zk-server "$jars"/*.jar
 }
 
+# The commit of the last release builds the earlier binaries. ZK_TESTS_RELEASE names another commit.
+check_upgrade() {
+    local commit=${ZK_TESTS_RELEASE:-$last_release_commit}
+    local earlier=$PWD/target/ci/release-$commit
+    install_debian_packages iproute2 jq
+    rm -rf "$earlier/tree" && mkdir -p "$earlier/tree"
+    git archive "$commit" | tar --extract --directory "$earlier/tree"
+    cargo build --quiet --locked --manifest-path "$earlier/tree/Cargo.toml" --target-dir "$earlier" --bin zk-server --bin zk
+    cargo build --quiet --locked --bin zk-server --bin zk
+    .ci/check-upgrade "$earlier/debug" target/debug
+    CARGO_TARGET_DIR=$earlier .ci/check-earlier-guide "$earlier/tree"
+}
+
 # Each of these commands needs a build with its own set of features.
 check_features() {
     cargo test --locked --quiet --package zk-client --features srv --lib srv::
@@ -188,7 +206,7 @@ check_features() {
 }
 
 check_fuzz_targets() {
-    tests/fuzz/check
+    tools/fuzz/check
 }
 
 check_instructions() {

@@ -1,5 +1,5 @@
 # Runs the steps of .ci/change-steps.sh as parallel jobs, and tests on macOS and Windows. A tag such
-# as v0.1.0, or a manual start, also runs .ci/release and keeps its files as the artifact "dist".
+# as v0.2.0, or a manual start, also runs .ci/release and keeps its files as the artifact "dist".
 # CONTRIBUTING.md shows how to publish them.
 name: CI
 
@@ -71,6 +71,7 @@ jobs:
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
+        with: {fetch-depth: 0} # the step `upgrade` builds the last release
       - uses: ./.github/actions/run-steps
         with: {command: .ci/release}
       - uses: actions/upload-artifact@v4

@@ -1,11 +1,11 @@
 # An ensemble of three servers and an observer on this machine:
 #
 #   deploy/docker/build
-#   docker-compose --file deploy/docker/compose.yaml up --detach
+#   docker compose --file deploy/docker/compose.yaml up --detach
 #   zk --server localhost:2181,localhost:2182,localhost:2183,localhost:2184 ensemble
 #
-# The web console is at http://127.0.0.1:8080/. The ports are open only to this machine, because `cons`
-# shows session ids, and an id is enough to end a session.
+# The web console is at http://127.0.0.1:8080/. The ports are open only to this machine, because they
+# need no login.
 
 x-server: &server
   image: zk-server

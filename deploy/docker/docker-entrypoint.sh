@@ -110,8 +110,30 @@ print_config() {
     print_if_set admin.enableServer "${ZOO_ADMINSERVER_ENABLED:-}"
     print_if_set 4lw.commands.whitelist "${ZOO_4LW_COMMANDS_WHITELIST:-$(print_default_whitelist)}"
     # Blanks separate the lines in both variables.
-    # shellcheck disable=SC2086
-    printf '%s\n' ${ZOO_SERVERS:-server.1=localhost:2888:3888;2181} ${ZOO_CFG_EXTRA:-}
+    # shellcheck disable=SC2046,SC2086
+    printf '%s\n' ${ZOO_SERVERS:-server.1=localhost:2888:3888;2181} $(print_extra_settings)
+}
+
+# A comment lasts until the end of its line.
+print_extra_settings() {
+    sed -E 's/(^|[[:space:]])#.*//' <<<"${ZOO_CFG_EXTRA:-}"
+}
+
+# The messages have no values, which may be passwords.
+check_extra_settings() {
+    local word number=0
+    # YAML can fold several lines into one, so it is unclear where such a comment ends.
+    if grep -Eq '(^|[[:space:]])#.*=.*[[:space:]][^[:space:]=]+=' <<<"${ZOO_CFG_EXTRA:-}"; then
+        echo "ZOO_CFG_EXTRA has several settings in one comment: remove the comment" >&2
+        exit 2
+    fi
+    for word in $(print_extra_settings); do
+        number=$((number + 1))
+        if [[ $word != [[:alnum:]]*[=:]* ]]; then
+            echo "word $number of ZOO_CFG_EXTRA is not key=value: blanks separate the settings, so write each without blanks and quotes" >&2
+            exit 2
+        fi
+    done
 }
 
 # zk doctor and the web console use these words. A line in zoo.cfg would replace the user's flag.
@@ -160,6 +182,9 @@ write_in() {
     fi
 }
 
+if [[ ${1:-} != @(zk|zkCli.sh) && ! -e $ZOO_CONF_DIR/zoo.cfg ]]; then
+    check_extra_settings
+fi
 # A container that runs another process, such as zk, may have no writable directory.
 if [[ ! -e $ZOO_CONF_DIR/zoo.cfg && -w $ZOO_CONF_DIR ]]; then
     write_in "$ZOO_CONF_DIR" write_config

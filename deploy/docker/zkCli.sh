@@ -1,3 +1,3 @@
 #!/usr/bin/env bash
 # zk accepts the arguments of Apache's zkCli.sh.
-exec zk "$@"
+exec zk --exit-as-zkcli "$@"

@@ -89,6 +89,11 @@ fi
 # them.
 for script in "$ZOOCFGDIR"/{zookeeper-env.sh,java.env}; do
     if [[ -f $script ]]; then
+        # The shell would skip the first setting of such a file, or all of them.
+        if [[ $(od -An -tx1 -N3 "$script") == " "@(ef\ bb\ bf|ff\ fe*|fe\ ff*) ]]; then
+            echo "$script begins with a byte order mark: save it as UTF-8 without one" >&2
+            exit 2
+        fi
         # shellcheck source=/dev/null
         source "$script"
     fi

@@ -18,7 +18,7 @@ observers: 0
 image:
   registry: ""
   repository: zk-server
-  tag: 0.1.0
+  tag: 0.2.0
   pullPolicy: IfNotPresent
   # Names of secrets.
   pullSecrets: []
@@ -30,6 +30,8 @@ config:
   syncLimit: 5
   maxSessionTimeout: 40000
   4lw.commands.whitelist: srvr,ruok,mntr,conf,hash,load
+  # The web console on the admin port: read-only or writable.
+  # admin.console: read-only
 # Options of the form -Dkey=value. The server ignores the options of Java itself.
 jvmFlags: ""
 # A level such as debug, or a list of target=level. Empty means info.

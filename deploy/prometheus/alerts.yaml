@@ -157,7 +157,7 @@ groups:
           summary: The tree of {{ $labels.instance }} approaches the size at which writes fail.
           description: >-
             The largest subtrees:
-            {{ range printf "sort_desc(tree_bytes_per_namespace{instance='%s'})" $labels.instance | query }}
+            {{ range printf "sort_desc(tree_bytes_per_namespace{job='%s',instance='%s'})" $labels.job $labels.instance | query }}
             /{{ .Labels.key }} ({{ humanize1024 .Value }}B){{ end }}
           runbook: docs/operators/alerts.md#zookeepertreefillsup
 

@@ -2,6 +2,7 @@
 
 use zk_client::{CodecError, ErrorKind, Outcome, SessionEnd, WatchEnd};
 
+use crate::config::RolloutError;
 use crate::fencing_token::FencingToken;
 use crate::resource::Resource;
 use crate::support::arguments::invalid_path;
@@ -38,6 +39,10 @@ pub enum Error {
         /// The path of the configuration.
         path: String,
     },
+    /// The instances do not all use a configuration. See
+    /// [`ConfigStore::wait_for_instances`](crate::ConfigStore::wait_for_instances).
+    #[error(transparent)]
+    Rollout(#[from] RolloutError),
     /// A value cannot be encoded, or data cannot be decoded.
     #[error(transparent)]
     Codec(#[from] CodecError),
@@ -56,11 +61,25 @@ pub enum Error {
     /// one, and a `*_timeout` function has waited for its whole time.
     #[error("the client is not connected; try again later")]
     NotConnected,
+    /// No instance of the service that the caller wants to call is registered and in service.
+    #[error("no instance of the service is available; try again later")]
+    NoInstance,
     /// The znode does not contain the limit of a [`Semaphore`](crate::Semaphore).
     #[error("{path:?} does not contain the limit of a semaphore")]
     #[non_exhaustive]
     InvalidLimit {
         /// The znode.
+        path: String,
+    },
+    /// A client with kazoo's [`Layout`](crate::Layout) uses the same lock, election or semaphore,
+    /// and this client has not chosen a layout. The two would not exclude each other.
+    #[error(
+        "a client with kazoo's layout uses {path}, and would not exclude this client; give all \
+         clients the same layout with LockOptions::layout, or with --layout for zk"
+    )]
+    #[non_exhaustive]
+    OtherLayout {
+        /// The path of the recipe.
         path: String,
     },
     /// The client has lost what its guard held.
@@ -77,13 +96,14 @@ impl Error {
     ///
     /// This covers [`NotConnected`](Self::NotConnected), [the errors of a
     /// request](zk_client::Error::is_unavailable) with such a cause, and a guard that was
-    /// [lost](Self::Lost) with its connection or its session. The call may have had its effect; see
+    /// [lost](Self::Lost) with its connection or its session. It also covers a service with
+    /// [no instance](Self::NoInstance). The call may have had its effect; see
     /// [`outcome`](Self::outcome).
     #[must_use]
     pub fn is_unavailable(&self) -> bool {
         match self {
             Self::Client(error) => error.is_unavailable(),
-            Self::NotConnected => true,
+            Self::NotConnected | Self::NoInstance => true,
             Self::Lost(lost) => match &lost.reason {
                 LossReason::Suspended | LossReason::LeaseExpired => true,
                 LossReason::SessionEnded(_) => !self.is_closed(),
@@ -126,9 +146,12 @@ impl Error {
             Self::Replaced { .. } | Self::Stopped => Outcome::Unknown,
             Self::CacheTooLarge { .. }
             | Self::Conflict { .. }
+            | Self::Rollout(_)
             | Self::Codec(_)
             | Self::InvalidArgument { .. }
             | Self::InvalidLimit { .. }
+            | Self::OtherLayout { .. }
+            | Self::NoInstance
             | Self::NotConnected => Outcome::NotApplied,
         }
     }

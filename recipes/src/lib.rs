@@ -179,24 +179,25 @@
 //!
 //! # Permissions
 //!
-//! A recipe works with the permissions that Curator's recipe needs. None needs ADMIN, or any
-//! permission on `/`. The letters are those of `zk setAcl`: create, delete, read and write. [The
-//! guide](guide::acls) shows how to set ACLs.
+//! With a chosen ACL, a recipe works with the permissions that Curator's recipe needs. None needs
+//! ADMIN, or any permission on `/`. The letters are those of `zk setAcl`: create, delete, read and
+//! write. [The guide](guide::acls) shows how to set ACLs.
 //!
 //! | Recipe | On its path | Elsewhere |
 //! |---|---|---|
-//! | caches, `Config`, `Provider`, `Ddns`, `LeaderView` and other readers | `r` | |
+//! | caches, `Config`, `Provider`, `Ddns`, `LeaderView`, `PartitionView`, other readers | `r` | |
 //! | locks, elections, `DoubleBarrier`, `Group`, `WorkerIds`, `TimeLease` | `cdr` | |
 //! | `Semaphore`, `Registry`, `Fleet`, `Partitioner` | `cr` | |
 //! | a `Semaphore` that is shared with kazoo | `cdr` | `cdr` on `<path>-__lock__` |
 //! | `TaskPool`, `TwoPhaseCommit` | `cdr` | |
 //! | `CronJob` | `crw` | |
 //! | `JobQueue` | `cdrw` | |
-//! | a `JobQueue` that only adds jobs | | `c` on `<path>/ready` and `<path>/delayed` |
+//! | a `JobQueue` that only adds jobs | | `cr` on `<path>/ready` and `<path>/delayed` |
 //! | counters, values, `IdAllocator` | `rw` | |
 //! | `ConfigStore` | `rw`; `cdrw` for revisions, and to begin or end a rollout | |
+//! | a `Config` with `report_as` | `cr`, or only `r` | with only `r`: `cdr` on `<path>/instances` |
 //! | `Barrier`, `PersistentNode`, `TtlNode` | | `cd` on the parent |
-//! | the producer of a queue | `c`; `cr` with `max_items` | |
+//! | the producer of a queue | `cr` | |
 //! | a consumer with `items()` | `dr`; `cdr` to put items back | |
 //! | a consumer with `deliveries()` | `dr` | `cdr` on `<path>-claims` |
 //!
@@ -204,51 +205,70 @@
 //! able to read each other's contenders, members and items, and the workers of a `JobQueue` must
 //! also be able to write its jobs.
 //!
+//! A producer reads the ACL that it gives to its items. So if you have chosen an ACL for it, it
+//! needs only `c`, unless the queue has a limit.
+//!
 //! Consumers create `<path>-claims` if they may. If a consumer with `items()` must put an item back
 //! and lacks the permission, it logs a warning and **the item is lost**. Use `deliveries()` for
 //! such a consumer.
 //!
 //! ## ACLs of new znodes
 //!
-//! An item, a member, an instance or a contender gets the ACL of the handle, as with a plain
-//! create. So do the recipe's path and its parents, if they are missing.
+//! The znodes below a protected path are no more open than that path. A znode is *open* if
+//! everybody has `cdrw` on it. The recipe's own path and its parents inherit nothing: if they are
+//! missing, they get the ACL of the handle, as with a plain create.
 //!
-//! Every other znode derives its ACL from a *source*: the recipe's path, or the item that moves. A
-//! source is *open* if everybody has `cdrw` on it. The derived znodes are:
+//! You have *chosen* an ACL if you have called `default_acl`, `with_acl` or [`LockOptions::acl`],
+//! even with an open one.
 //!
-//! - **Directories** as Curator and kazoo have them, the records of leases, and the exit log of a
-//!   fleet. They get a copy of a protected source's ACL, and the handle's ACL if the source is
-//!   open. For a subdirectory, the source already counts as open if everybody has `c`.
-//! - **Records:** revisions, tasks, progress, proposals, votes, and their directories. They also
-//!   get a copy of a protected source's ACL, and the handle's ACL if the source is open.
-//! - **Items** that are dead or put back, and **staged values**. They always get a copy.
+//! - **Items, jobs, claims, contenders, members, instances and reports** get the chosen ACL.
+//!   Without one, they get a copy of their directory's ACL. If that directory is open, or has a
+//!   reader that the recipe's path lacks, they get a copy of the path's ACL.
+//! - **Directories**, the records of leases, and the exit log of a fleet get a copy of a protected
+//!   path's ACL, and the handle's ACL if the path is open. A subdirectory already gets a chosen ACL
+//!   if everybody has `c` on the path.
+//! - **Records** are revisions, tasks, progress, proposals, votes, and their directories. They also
+//!   get a copy of a protected path's ACL, and the handle's ACL if the path is open.
+//! - **Items and jobs that move** keep their ACL, and **staged values** get that of the value.
 //!   [`with_acl_of`](zk_client::Handle::with_acl_of) gives your own znodes the ACL that a staged
 //!   value would get.
 //!
 //! A copy adds the permissions that the users of the recipe need:
 //!
-//! - A user with `c` on the path gets `cdrw` on the znodes of the first group.
+//! - A user with `c` gets `w` on contenders, members, instances and reports.
+//! - A user with `cr` on the path gets `cdrw` on the znodes of the second group, except on the
+//!   directories of a `JobQueue`.
 //! - A user with `d` or `cr` on a queue gets `cdrw` on the directory of the claims.
-//! - A user with `cd` or `cw` on the path gets `cdw` on revisions, tasks and proposals. Nobody
-//!   gains `r` on these.
+//! - A user with `cd` or `cw` on the path gets `cdw` on records, and on the directories of a
+//!   `JobQueue`. Nobody gains `r` on these.
+//!
+//! For the first group, a client remembers each ACL for 30 s, so its new znodes follow a change
+//! within that time. A client that uses the path at least every 15 s reads the ACL in the
+//! background. After a longer pause, a call can need one more round trip. A lock without
+//! [data](LockOptions::data) then sends the read together with its contender, and replaces the
+//! contender if the ACL was wrong.
 //!
 //! ## Hidden password hashes
 //!
 //! Servers show the hashes of `digest` entries only to a client with ADMIN. Any other client knows
 //! only its own login, and the users in the ACL of its handle. It matches them with the hidden
 //! entries by name, so change the default ACL whenever you change a password. A client with several
-//! logins needs such an ACL for revisions, rollouts, tasks and proposals.
+//! logins cannot name one of them alone, so it needs such an ACL. A certificate counts as a login.
 //!
-//! If the ACL of a source has a hash that the client does not know, the client cannot copy it:
+//! Without a chosen ACL, a client treats the hashes that it does not know like this:
 //!
-//! - A directory gets the handle's ACL, and the client logs a warning.
-//! - A record or an item becomes *private*: it has only the entries that its creator knows. The
-//!   client logs a warning. Other users then cannot share a `TaskPool`, a `TwoPhaseCommit` or the
-//!   dead items, and another publisher publishes without a revision.
-//! - `stage()` fails if the unknown user may read the source.
+//! - It leaves out the users that have ADMIN, and logs a warning. They cannot read the new znode,
+//!   but can delete it, and can wait behind it for a lock.
+//! - If another user would be locked out, or the only consumer of a queue, the call fails with
+//!   `NoAuth` and names the remedy. So does a call that may not read the ACL.
 //!
-//! To avoid this, give the clients ADMIN, or a default ACL that names all users of the path. The
-//! schemes `sasl`, `x509` and `ip` hide nothing.
+//! With a chosen ACL that lacks such a user, a directory gets that ACL, and a record becomes
+//! *private*: it has only the entries that its creator knows. A revision and an item that moves
+//! always become private instead of failing. The client logs a warning in these cases. `stage()`
+//! fails if the unknown user may read the value.
+//!
+//! To avoid all this, give the clients ADMIN, or a default ACL that names all users of the path.
+//! The schemes `sasl`, `x509` and `ip` hide nothing.
 //!
 //! ## Markers
 //!
@@ -293,9 +313,9 @@
 //!
 //! With the extensions, a client that waits for a mutex, a write lock, a leadership or a permit
 //! reads only the few contenders before it. So the cost of a handover does not depend on the number
-//! of waiters. A client still lists all contenders:
+//! of waiters. A reader lists only the writers. A client still lists all contenders:
 //!
-//! - for a read lock and its upgrade, for `Semaphore::try_acquire`, and for `participants`
+//! - for the upgrade of a read lock, for `Semaphore::try_acquire`, and for `participants`
 //! - to pass more than 8 clients in the queue of a semaphore that has permits for all of them
 //! - if none of the 8 children before its own znode is a contender
 //!
@@ -303,6 +323,7 @@
 //!
 //! - while a consumer waits for an item, or has found only a few
 //! - in the formats of kazoo, and for priorities and delays
+//! - for protected items, unless the consumer may write them and would give them the same ACL
 //! - while an item that this `Queue` has given back is still there
 //! - for `items()` with a codec, because the consumer must leave an item that it cannot decode
 //!
@@ -355,7 +376,7 @@ pub use lock::options::LockOptions;
 pub use lock::{MultiLock, Mutex, RwLock, Semaphore};
 pub use queue::{DelayQueue, PriorityQueue, Queue};
 pub use resource::Resource;
-pub use tasks::{Partitioner, TaskPool, TimeLease, TwoPhaseCommit};
+pub use tasks::{PartitionView, Partitioner, TaskPool, TimeLease, TwoPhaseCommit};
 pub use value::{
     AtomicInteger, AtomicLong, AtomicValue, IdAllocator, SharedCount, SharedValue, WorkerIds,
 };

@@ -3,9 +3,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use zk_client::{Acl, Id, Perms};
+use zk_client::{Acl, Id, Outcome, Perms};
+use zk_proto::Request;
 use zk_recipes::{Barrier, DoubleBarrier};
-use zk_testkit::{Direction, OpCode};
+use zk_testkit::{Direction, FrameContent, OpCode};
 
 use crate::common::{
     LOCK_DIR, ProxiedClient, or_timeout, run_until_blocked, start_direct_and_proxied,
@@ -19,7 +20,7 @@ async fn clients_wait_until_a_barrier_is_removed() {
     let (server, [a, b]) = start_with_proxied_clients().await;
     let (here, there) = (Barrier::new(&a.zk, "/a/b"), Barrier::new(&b.zk, "/a/b"));
     or_timeout(there.wait()).await.unwrap();
-    for fault in [None, Some(a.proxy.drop_reply(OpCode::CREATE2))] {
+    for fault in [None, Some(a.proxy.drop_reply(OpCode::MULTI))] {
         or_timeout(here.set()).await.unwrap();
         or_timeout(here.set()).await.unwrap();
         if let Some(fault) = fault {
@@ -42,6 +43,46 @@ async fn clients_wait_until_a_barrier_is_removed() {
         or_timeout(here.remove()).await.unwrap();
     }
     server.expect_only_nodes(&["/a"]).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_call_whose_reply_is_lost_does_not_undo_a_later_one() {
+    let (_server, zk, client) = start_direct_and_proxied().await;
+    let [own, other] = [&client.zk, &zk].map(|zk| Barrier::new(zk, "/barrier"));
+    for has_had_child in [false, true] {
+        if has_had_child {
+            zk.ensure("/barrier/child").await.unwrap();
+            zk.delete("/barrier/child").await.unwrap();
+        }
+        let remove = async { other.remove().await.unwrap() };
+        client.lose_reply_to(own.set(), remove).await;
+        assert_eq!(own.is_set().await, Ok(false));
+    }
+
+    other.set().await.unwrap();
+    let set = async { other.set().await.unwrap() };
+    client.lose_reply_to(own.remove(), set).await;
+    assert_eq!(own.is_set().await, Ok(true));
+}
+
+#[tokio::test]
+async fn a_client_without_a_marker_sets_a_barrier_at_most_once() {
+    let (_server, zk, client) = start_direct_and_proxied().await;
+    zk.ensure("/app").await.unwrap();
+    let readers = Acl::new(Perms::READ, Id::anyone());
+    zk.set_acl("/", [readers]).await.unwrap();
+    let [own, other] = [&client.zk, &zk].map(|zk| Barrier::new(zk, "/app/barrier"));
+    client.lose_reply_to(own.set(), async {}).await;
+    assert_eq!(own.is_set().await, Ok(true));
+
+    other.remove().await.unwrap();
+    let set = async {
+        assert_eq!(own.set().await.unwrap_err().outcome(), Outcome::Unknown);
+        Ok(())
+    };
+    let remove = async { other.remove().await.unwrap() };
+    client.lose_reply_to(set, remove).await;
+    assert_eq!(own.is_set().await, Ok(false));
 }
 
 fn barrier_of_three(client: &ProxiedClient) -> DoubleBarrier {
@@ -145,7 +186,10 @@ async fn a_slow_member_does_not_wait_for_members_of_the_next_round() {
 #[tokio::test]
 async fn a_member_enters_even_if_ready_is_deleted_at_once() {
     let (_server, [client]) = start_with_proxied_clients().await;
-    let counts = client.proxy.wait_for_request(OpCode::GET_CHILDREN2);
+    let counts = client.proxy.wait_for_frame(|frame| {
+        matches!(&frame.content, FrameContent::Request { request, .. }
+            if matches!(request, Request::Exists { watch: true, .. }))
+    });
     let barrier = barrier_of_three(&client);
     let entering = tokio::spawn(async move { barrier.enter().await });
     or_timeout(counts).await;

@@ -407,6 +407,36 @@ async fn the_clock_of_an_instance_does_not_matter() {
     }
 }
 
+/// A next time that is ahead of the clock, but too near to prove that the clock was corrected.
+fn in_two_hours() -> String {
+    humantime::format_rfc3339_seconds(SystemTime::now() + 120 * MINUTE).to_string()
+}
+
+#[tokio::test]
+async fn a_job_far_in_the_future_continues_only_if_the_clock_of_its_instance_agrees() {
+    use_test_runtime();
+    let (server, zk) = start_with_client().await;
+    let recorded = SystemTime::now() + 365 * DAY;
+    let next_time = humantime::format_rfc3339(recorded).to_string();
+    write_status(&zk, SHORT_PERIOD, &next_time).await;
+
+    // For this instance, the server's clock is a year behind.
+    let client = ProxiedClient::connect(&server).await;
+    let schedule = Schedule::every(SHORT_PERIOD).unwrap();
+    let job = CronJob::new(&client.zk, PATH, "host", schedule);
+    let mut running = pin!(job.run(client.proxy.wait_for_frame(watches_job), |_| pending()));
+    let running = poll_fn(|cx| with_time_of_day(recorded, || running.as_mut().poll(cx)));
+    or_timeout(running).await.unwrap();
+    let status = CronStatus::read(&zk, PATH).await.unwrap().unwrap();
+    assert_eq!((status.next_time, status.last_run), (Some(recorded), None));
+
+    let mut fleet = Fleet::new(CronOptions::default());
+    let started_at = SystemTime::now();
+    let _instance = fleet.start(&zk, "a", SHORT_PERIOD);
+    let scheduled_at = fleet.next().await.run.scheduled_at();
+    assert!((started_at..=SystemTime::now()).contains(&scheduled_at));
+}
+
 #[tokio::test]
 async fn a_job_in_the_future_warns_and_follows_its_reset() {
     use_test_runtime();
@@ -415,7 +445,7 @@ async fn a_job_in_the_future_warns_and_follows_its_reset() {
     // A next time that is only far away is harmless.
     assert_eq!(record_warnings(start_and_stop(&server, &fleet)).await, "");
 
-    write_status(&zk, SHORT_PERIOD, "2090-01-01T00:00:00Z").await;
+    write_status(&zk, SHORT_PERIOD, &in_two_hours()).await;
     let client = ProxiedClient::connect(&server).await;
     let log = record_warnings(async {
         let _instance = fleet.start(&client.zk, "a", SHORT_PERIOD);
@@ -449,8 +479,8 @@ async fn a_job_that_is_ahead_of_the_clock_reads_it_again_and_warns_once() {
     let server = start_server_on_real_clock().await;
     let client = ProxiedClient::connect(&server).await;
     let fleet = Fleet::new(CronOptions::default());
-    write_status(&client.zk, DAY, "2090-01-01T00:00:00Z").await;
-    let _instance = fleet.start(&client.zk, "a", DAY);
+    write_status(&client.zk, 10 * MINUTE, &in_two_hours()).await;
+    let _instance = fleet.start(&client.zk, "a", 10 * MINUTE);
     let log = record_warnings(wait_for_watches(&client, 1)).await;
     assert!(log.contains("servers' clock"), "{log}");
     skip_time(MINUTE);
@@ -594,4 +624,19 @@ fn the_fields_of_an_expression_mean_what_the_guide_says() {
         let next = schedule.next_after(parse(after));
         assert_eq!(next, Some(parse(expected)), "{expression} after {after}");
     }
+}
+
+#[tokio::test]
+async fn a_leader_reads_nothing_between_its_wait_and_the_start_of_a_run() {
+    let (_server, [client]) = start_with_proxied_clients().await;
+    let mut fleet = Fleet::new(CronOptions::default());
+    let _instance = fleet.start(&client.zk, "a", SHORT_PERIOD);
+    let mut attempt = fleet.next().await;
+    let before = client.count_requests(OpCode::GET_DATA);
+    for _ in 0..5 {
+        attempt.end(Ok(()));
+        attempt = fleet.next().await;
+    }
+    // The record of a run's end and the first reading of the clock after it.
+    assert_eq!(client.count_requests(OpCode::GET_DATA) - before, 5 * 2);
 }

@@ -1,5 +1,6 @@
 //! Service discovery: registrations, the choice of an instance, and failed instances.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -151,7 +152,7 @@ async fn wait_for_records(names: &mut Ddns, name: &str, expected: &[&str]) {
 #[zk_testkit::test(check_leaks)]
 async fn a_service_has_a_record_of_each_type_for_each_host(zk: Client) {
     let registry = Registry::new(&zk, "/ddns");
-    publish_host(&registry, "Host_1", "10.0.0.1", json!({ "weight": 3 })).await;
+    publish_host(&registry, "host-1", "10.0.0.1", json!({ "weight": 3 })).await;
     publish_host(&registry, "2", "fd00::2", json!({ "priority": 1 })).await;
     publish_host(&registry, "3", "host-3.elsewhere", Value::Null).await;
     zk.create("/ddns/fixed.test", "10.0.0.7:80,10.0.0.8:81")
@@ -591,7 +592,17 @@ async fn an_instance_with_odd_names_and_only_a_tls_port_has_an_srv_record() {
     let names = Ddns::new(&zk, "/ddns");
     or_timeout(names.ready()).await.unwrap();
     let records = names.lookup("web", RecordType::Srv).unwrap();
-    assert!(matches!(&records[..], [Record::Srv { port: 443, target, .. }] if target == "h-1.web"));
+    let [
+        Record::Srv {
+            port: 443, target, ..
+        },
+    ] = &records[..]
+    else {
+        panic!("{records:?}");
+    };
+    for name in [target, "h-1.web"] {
+        assert_eq!(lookup(&names, name, RecordType::A).unwrap(), ["10.0.0.1"]);
+    }
 }
 
 #[tokio::test]
@@ -634,4 +645,129 @@ async fn a_provider_keeps_an_instance_while_one_transaction_replaces_all() {
         }
     })
     .await;
+}
+
+/// Returns the target of each SRV record of `web.test`, by its port.
+fn srv_targets(names: &Ddns) -> BTreeMap<u16, String> {
+    let records = names.lookup("web.test", RecordType::Srv).unwrap();
+    let to_entry = |record| match record {
+        Record::Srv { port, target, .. } => (port, target),
+        other => panic!("{other:?}"),
+    };
+    records.into_iter().map(to_entry).collect()
+}
+
+#[tokio::test]
+async fn each_instance_has_a_valid_name_of_its_own_that_does_not_change() {
+    let (_server, zk) = start_with_client().await;
+    let registry = Registry::new(&zk, "/d");
+    let mut names = Ddns::new(&zk, "/d");
+    let long_ids = ["a", "b"].map(|end| "x".repeat(63) + end);
+    let ids = [
+        "pay_1",
+        "pay-1",
+        "PAY-1",
+        "東京",
+        "大阪",
+        "host",
+        &long_ids[0],
+        &long_ids[1],
+        "api",
+    ];
+    let instances = ids.map(|id| ("web.test", id)).into_iter();
+    // This service hides the plain name of the instance `api`.
+    zk.ensure("/d").await.unwrap();
+    zk.create("/d/api.web.test", "10.9.9.9:1").await.unwrap();
+
+    let mut known = BTreeMap::new();
+    for (port, (service, id)) in (1..).zip(instances.chain([("Web.test", "pay-1")])) {
+        let instance = ServiceInstance::new(service, id).address(format!("10.0.0.{port}"));
+        registry.publish(instance.port(port)).await.unwrap();
+        while names
+            .lookup("web.test", RecordType::Srv)
+            .is_none_or(|records| records.len() < port.into())
+        {
+            or_timeout(names.changed()).await.unwrap();
+        }
+        let targets = srv_targets(&names);
+        known.insert(port, targets[&port].clone());
+        assert_eq!(targets, known);
+    }
+
+    assert_eq!(known[&2], "pay-1.web.test");
+    for (port, target) in known {
+        let label = target.strip_suffix(".web.test").unwrap();
+        let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+        assert!(label.len() <= 63 && label.bytes().all(is_valid), "{label}");
+        let addresses = lookup(&names, &target, RecordType::A).unwrap();
+        assert_eq!(addresses, [format!("10.0.0.{port}")], "{target}");
+    }
+    // A short name that fits two instances leads to neither.
+    let ambiguous = format!("{}.web.test", "x".repeat(63));
+    assert_eq!(names.lookup(&ambiguous, RecordType::A), None);
+}
+
+#[tokio::test]
+async fn an_address_that_dns_cannot_express_has_no_record() {
+    let (_server, zk) = start_with_client().await;
+    let registry = Registry::new(&zk, "/d");
+    let too_long = "a.".repeat(127) + "b";
+    let addresses = [
+        "my_db.internal.",
+        "",
+        "a b",
+        "a..b",
+        "db:80",
+        "東京",
+        &too_long,
+    ];
+    for (id, address) in addresses.into_iter().enumerate() {
+        publish_host(&registry, &id.to_string(), address, Value::Null).await;
+    }
+    let names = Ddns::new(&zk, "/d");
+    or_timeout(names.ready()).await.unwrap();
+    let records = lookup(&names, "web.test", RecordType::Srv).unwrap();
+    assert_eq!(records, ["0 1 80 my_db.internal."]);
+}
+
+#[tokio::test]
+async fn a_drained_instance_stays_drained_until_its_owner_sets_it() {
+    use_test_runtime();
+    let (server, zk, owner) = start_direct_and_proxied().await;
+    let registry: Registry = Registry::new(&zk, "/s");
+    let registration = Registry::new(&owner.zk, "/s")
+        .register(instance("1"))
+        .unwrap();
+    or_timeout(registration.ready()).await.unwrap();
+    let set_enabled = async |enabled| {
+        let read = owner.proxy.wait_for_request(OpCode::GET_DATA);
+        let update = registry.update("web", "1", |web| web.enabled = enabled);
+        assert!(update.await.unwrap());
+        or_timeout(read).await;
+        run_until_blocked(&owner.zk, registration.ended()).await;
+    };
+    let is_enabled_after_expiry = async || {
+        let session = owner.expire_session(&server).await;
+        next_session(&owner.zk, &session).await;
+        or_timeout(registration.ready()).await.unwrap();
+        registry.instances("web").await.unwrap()[0].enabled
+    };
+
+    set_enabled(false).await;
+    assert!(!is_enabled_after_expiry().await);
+    assert!(!is_enabled_after_expiry().await);
+
+    // Neither a failed change of the owner nor a write of a stranger ends the drain.
+    let too_long = instance("1").payload(Value::from("x".repeat(2 << 20)));
+    registration.set(too_long).await.unwrap_err();
+    run_until_blocked(&owner.zk, registration.ended()).await;
+    zk.set("/s/web/1", "not JSON").await.unwrap();
+    assert!(!is_enabled_after_expiry().await);
+
+    set_enabled(true).await;
+    assert!(is_enabled_after_expiry().await);
+
+    set_enabled(false).await;
+    or_timeout(registration.set(instance("1"))).await.unwrap();
+    assert!(is_enabled_after_expiry().await);
 }

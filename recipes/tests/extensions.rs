@@ -3,12 +3,15 @@
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use futures::stream::FuturesUnordered;
 use zk_client::{Acl, Client, ErrorKind, Id, Perms};
 use zk_proto::{OpCode, Record as _};
 use zk_recipes::cache::Change;
-use zk_recipes::{AtomicLong, ChildrenCache, LeaderLatch, Mutex, Queue, RwLock, Semaphore};
+use zk_recipes::{
+    AtomicLong, ChildrenCache, Error, Layout, LeaderLatch, LockOptions, Mutex, Queue, RwLock,
+    Semaphore,
+};
 use zk_testkit::{FaultProxy, Frame, FrameContent, TestServer};
 
 use crate::common::clock::{freeze_clock, start_server_on_real_clock};
@@ -112,6 +115,63 @@ async fn count_hand_over_bytes<G>(
     // The first contenders find their positions during the first hand-overs.
     let before = hand_over_and_sum_bytes().await;
     (hand_over_and_sum_bytes().await - before) / HAND_OVERS
+}
+
+/// Creates sequential children of `/locks`, each in a transaction of its own.
+async fn create_contenders(zk: &Client, label: &str, count: usize) {
+    zk.ensure("/locks").await.unwrap();
+    let create = |_| zk.create(format!("/locks/{label}"), "").sequential();
+    let creates = (0..count).map(create).map(IntoFuture::into_future);
+    try_join_all(creates).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_reader_does_not_list_the_other_readers() {
+    for (layout, label) in [(Layout::Curator, "__READ__"), (Layout::Kazoo, "__rlock__")] {
+        let server = TestServer::start().await.unwrap();
+        create_contenders(&connect_to(&server).await, label, 1000).await;
+        let (zk, proxy) = connect(&server, true).await;
+        let lock = RwLock::with_options(&zk, "/locks", LockOptions::default().layout(layout));
+        let _reader = lock.read().await.unwrap();
+        let bytes = proxy.frames().iter().map(body_bytes).sum::<usize>();
+        assert!(bytes < 2000, "{layout:?}: {bytes} bytes");
+        assert_eq!(listed_children(&proxy, 0).len(), 9);
+    }
+}
+
+#[tokio::test]
+async fn a_reader_finds_a_writer_and_its_own_znode_among_many_readers() {
+    for has_extensions in [true, false] {
+        let server = TestServer::start().await.unwrap();
+        let (other, (zk, proxy)) = (
+            connect_to(&server).await,
+            connect(&server, has_extensions).await,
+        );
+        let writer = RwLock::new(&other, "/locks").write().await.unwrap();
+        create_contenders(&other, "__READ__", 30).await;
+        let lock = RwLock::new(&zk, "/locks");
+        assert!(lock.try_read().await.unwrap().is_none());
+
+        let watched = proxy.wait_for_request(OpCode::GET_DATA);
+        let reader = tokio::spawn(async move { lock.read().await });
+        or_timeout(watched).await;
+        create_contenders(&other, "__READ__", 30).await;
+        let _downgraded = writer.downgrade().await.unwrap();
+        let _reader = or_timeout(reader).await.unwrap().unwrap();
+        let has_listed_all = requests(&proxy).contains(&OpCode::GET_CHILDREN2);
+        assert_eq!(has_listed_all, !has_extensions);
+        assert_eq!(other.children("/locks").await.unwrap().names.len(), 62);
+    }
+}
+
+#[tokio::test]
+async fn a_reader_finds_a_reader_of_kazoo_among_many_readers() {
+    let server = TestServer::start().await.unwrap();
+    let zk = connect_to(&server).await;
+    create_contenders(&zk, &format!("{:032x}__rlock__", 1), 1).await;
+    create_contenders(&zk, "__READ__", 30).await;
+    let refused = RwLock::new(&zk, "/locks").read().await;
+    assert!(matches!(refused, Err(Error::OtherLayout { .. })));
 }
 
 /// The length of a request, reply or event, without its header.
@@ -278,9 +338,11 @@ async fn each_method_has_the_same_result_with_and_without_the_extensions() {
         let (zk, proxy) = connect(&server, has_extensions).await;
         zk.ensure("/app/claims").await.unwrap();
         let zk = zk.chroot("/app").unwrap();
-        assert_eq!(zk.add("/n", i64::MAX).await.unwrap(), i64::MAX);
+        assert_eq!(zk.add("/n", i64::MAX - 1).await.unwrap(), i64::MAX - 1);
         let _lost = proxy.drop_reply(OpCode::MULTI);
-        assert_eq!(zk.add("/n", 1).await.unwrap(), i64::MIN);
+        assert_eq!(zk.add("/n", 1).await.unwrap(), i64::MAX);
+        let overflow = zk.add("/n", 1).await.unwrap_err();
+        assert!(matches!(overflow.kind(), ErrorKind::BadArguments(_)));
         assert_eq!(zk.create_or_set("/q", "a").await.unwrap().version, 1);
         assert_eq!(zk.create_or_set("/q", "b").await.unwrap().version, 2);
         assert_eq!(zk.get("/q").linearizable().await.unwrap().data, "b");

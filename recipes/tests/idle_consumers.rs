@@ -29,7 +29,7 @@ async fn the_bytes_of_an_item_do_not_depend_on_the_backlog() {
     for way in [ConsumeWay::Items, ConsumeWay::Deliveries] {
         let bytes = measure_bytes(4, 1000, way).await;
         assert!(bytes.per_item <= 4000, "{bytes:?}");
-        assert_eq!(bytes.per_idle_second, 0);
+        assert_eq!(bytes.per_idle_second, 0, "{way:?}");
     }
 }
 
@@ -49,6 +49,30 @@ async fn two_hundred_idle_sessions_stay_within_their_budget() {
         let bytes = measure_bytes(200, 0, way).await;
         assert!(bytes.per_item <= 100_000, "{bytes:?}");
         assert!(bytes.per_idle_second <= 200 * 200, "{bytes:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_that_is_alone_needs_no_time_for_a_new_item() {
+    let _clock = freeze_clock();
+    for way in [ConsumeWay::Items, ConsumeWay::Deliveries, ConsumeWay::Jobs] {
+        let server = start_server_on_real_clock().await;
+        let [client] = ProxiedClient::connect_many(&server).await;
+        let (done_sender, mut done) = mpsc::unbounded_channel();
+        let watches = client.proxy.wait_for_request(OpCode::ADD_WATCH);
+        let mut tasks = JoinSet::new();
+        tasks.spawn(consume(client.zk.clone(), way, done_sender));
+        or_timeout(watches).await;
+        for _ in 0..5 {
+            settle(std::slice::from_ref(&client)).await;
+            match way {
+                ConsumeWay::Jobs => {
+                    _ = JobQueue::new(&client.zk, JOBS_PATH).put(&()).await.unwrap()
+                }
+                _ => Queue::new(&client.zk, "/q").put("").await.unwrap(),
+            }
+            or_timeout(done.recv()).await.unwrap();
+        }
     }
 }
 
@@ -107,7 +131,9 @@ async fn measure_bytes(consumers: usize, backlog: usize, way: ConsumeWay) -> Con
             advance(STEP).await;
             settle(&clients).await;
         }
+        // A consumer that has lost the race may have to wait for a backoff before it cleans up.
         advance(Duration::from_secs(1)).await;
+        settle(&clients).await;
     }
     let busy = sum_bytes(&clients);
     for _ in 0..IDLE_SECONDS / 10 {

@@ -592,7 +592,7 @@ async fn the_lock_waits_for_contenders_of_other_libraries() {
     client.zk.create(LOCK_DIR, "").await.unwrap();
     for name in [
         "x-72057594037927936-",
-        "0d31d2f43f434d0b8f071e5b41a1d0a7__lock__",
+        "0d31d2f43f434d0b8f071e5b41a1d0a7lock-",
         "0d31d2f43f434d0b8f071e5b41a1d0a7latch-",
         "0d31d2f43f434d0b8f071e5b41a1d0a7__WRIT__",
         "n_",

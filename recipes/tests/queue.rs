@@ -854,3 +854,22 @@ async fn an_item_that_is_put_back_gives_no_more_than_before() {
         zk.delete(path).await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_delivery_and_its_acknowledgement_take_three_round_trips() {
+    use_test_runtime();
+    let (_server, zk, client) = start_direct_and_proxied().await;
+    Queue::new(&zk, "/q").put_all(["x"; 30]).await.unwrap();
+    let mut deliveries = Queue::new(&client.zk, "/q").deliveries();
+    let mut acknowledge = async |count| {
+        for _ in 0..count {
+            let delivery = deliveries.next().await.unwrap().unwrap();
+            delivery.ack().await.unwrap();
+        }
+    };
+    or_timeout(acknowledge(2)).await;
+    let counted = client.proxy.count_rounds(&client.zk, acknowledge(20));
+    let ((), rounds) = or_timeout(counted).await;
+    // The claim with its marker, the read, and the acknowledgement.
+    assert!(rounds <= 3 * 20 + 2, "{rounds}");
+}

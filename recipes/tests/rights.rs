@@ -10,13 +10,13 @@ use zk_testkit::{TestServer, client_builder};
 use crate::common::{or_timeout, start_server, start_with_client, use_test_runtime};
 use crate::warnings::record_warnings;
 
-const WITHOUT_ADMIN: Perms = Perms::ALL.difference(Perms::ADMIN);
+pub(crate) const WITHOUT_ADMIN: Perms = Perms::ALL.difference(Perms::ADMIN);
 /// The items `a` and `b`, as Curator's `putMulti` writes them.
 const TWO_ITEMS: &[u8] = b"\0\x01\0\x01\x01\0\0\0\x01a\x01\0\0\0\x01b\x02";
 const FIRST_ITEM: &str = "/q/queue-0000000000";
 
 /// Returns a client, and the entry that gives these permissions to its user.
-async fn connect_user(server: &TestServer, name: &str, perms: Perms) -> (Client, Acl) {
+pub(crate) async fn connect_user(server: &TestServer, name: &str, perms: Perms) -> (Client, Acl) {
     let builder = client_builder().servers(server.connect_string());
     let builder = builder.auth("digest", format!("{name}:secret"));
     let zk = builder.connect().await.unwrap();
@@ -99,20 +99,28 @@ async fn a_value_needs_only_read_and_write_even_if_it_has_had_children() {
 }
 
 #[tokio::test]
-async fn a_directory_gets_the_default_acl_with_one_warning_only_if_a_hash_is_unknown() {
+async fn a_directory_with_an_unknown_user_needs_a_chosen_acl() {
     let (server, anonymous) = start_with_client().await;
     let (zk, own) = connect_user(&server, "app", WITHOUT_ADMIN).await;
     let (_, other) = connect_user(&server, "other", WITHOUT_ADMIN).await;
-    for (path, acl) in [("/alone", vec![own.clone()]), ("/shared", vec![own, other])] {
-        zk.create(path, "").acl(acl).await.unwrap();
-        let semaphore = Semaphore::new(&zk, path, 1);
-        let mut permit = None;
-        let log = record_warnings(async { permit = semaphore.acquire().await.ok() }).await;
-        assert!(permit.is_some());
-        let is_open = anonymous.children(format!("{path}/leases")).await.is_ok();
-        assert_eq!(is_open, path == "/shared");
-        assert_eq!(log.lines().count(), usize::from(is_open), "{log}");
-    }
+    zk.create("/alone", "").acl([own.clone()]).await.unwrap();
+    let semaphore = Semaphore::new(&zk, "/alone", 2);
+    let log = record_warnings(async { drop(semaphore.acquire().await.unwrap()) }).await;
+    assert_eq!(log, "");
+    anonymous.children("/alone/leases").await.unwrap_err();
+
+    zk.create("/shared", "").acl([own, other]).await.unwrap();
+    let error = Semaphore::new(&zk, "/shared", 1)
+        .acquire()
+        .await
+        .unwrap_err();
+    assert!(error.to_string().contains("default_acl"), "{error}");
+    assert!(zk.children("/shared").await.unwrap().names.is_empty());
+
+    let semaphore = Semaphore::new(&zk.with_acl([Acl::open()]), "/shared", 1);
+    let log = record_warnings(async { drop(semaphore.acquire().await.unwrap()) }).await;
+    assert_eq!(log.lines().count(), 1, "{log}");
+    anonymous.children("/shared/leases").await.unwrap();
 }
 
 #[tokio::test]

@@ -421,7 +421,7 @@ async fn a_task_that_is_changed_paused_or_removed_is_recalled() {
     let other = next_task(&mut tasks).await;
     assert_eq!(other.name(), "b", "a is paused");
 
-    pool.publish("a", &Task::new("2")).await.unwrap();
+    pool.resume("a").await.unwrap();
     let third = next_task(&mut tasks).await;
     assert_eq!(third.name(), "a");
     assert_eq!(&**third.position(), &b"last step"[..]);
@@ -766,6 +766,26 @@ async fn a_member_gets_its_task_after_many_lost_connections() {
     drop(or_timeout(pool.join("a").next()).await.unwrap().unwrap());
 }
 
+#[tokio::test]
+async fn a_new_version_of_a_task_keeps_its_pause() {
+    let (_server, zk) = start_with_client().await;
+    let pool = TaskPool::new(&zk, "/pool");
+    let publish = async |data: &str| {
+        pool.publish("a", &Task::new(data)).await.unwrap();
+        pool.task("a").await.unwrap().unwrap()
+    };
+    assert_eq!(publish("1").await, Task::new("1"));
+    assert_eq!(pool.pause("a").await, Ok(true));
+    assert_eq!(publish("2").await, Task::new("2").paused(true));
+    assert_eq!(pool.resume("a").await, Ok(true));
+    assert_eq!(publish("3").await, Task::new("3"));
+
+    // The pause belongs to the task, and not to its name.
+    assert_eq!(pool.pause("a").await, Ok(true));
+    pool.remove("a").await.unwrap();
+    assert_eq!(publish("4").await, Task::new("4"));
+}
+
 /// Each request of `pause` is delayed in turn, while another client removes the task and publishes
 /// another one, whose znode has the same version.
 #[tokio::test]
@@ -918,7 +938,7 @@ async fn a_change_of_a_task_keeps_unknown_fields() {
         .unwrap();
     assert!(pool.pause("a").await.unwrap() && !pool.pause("b").await.unwrap());
     pool.publish("a", &Task::new("y")).await.unwrap();
-    let expected = r#"{"z": 1.50, "data": "y","paused":false,"standby":"cold"} "#;
+    let expected = r#"{"z": 1.50, "data": "y","paused":true,"standby":"cold"} "#;
     assert_eq!(zk.get("/t/tasks/a").await.unwrap().data, expected);
 }
 

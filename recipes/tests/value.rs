@@ -7,7 +7,7 @@ use futures::future::join_all;
 use zk_client::{Client, Codec, Raw};
 use zk_recipes::value::{IdOptions, ValueOptions};
 use zk_recipes::{
-    AtomicLong, AtomicValue, Error, IdAllocator, SharedCount, SharedValue, WorkerIds,
+    AtomicInteger, AtomicLong, AtomicValue, Error, IdAllocator, SharedCount, SharedValue, WorkerIds,
 };
 use zk_testkit::{ErrorCode, OpCode};
 
@@ -202,4 +202,29 @@ async fn clients_that_compete_for_a_counter_waste_few_writes() {
     let writes = writes.into_iter().sum::<usize>();
     // An increment takes about two writes, and about eight if clients do not pause.
     assert!(writes < 5 * CLIENTS * ROUNDS, "{writes} writes");
+}
+
+#[tokio::test]
+async fn a_counter_reaches_its_limits_and_refuses_to_pass_them() {
+    let server = start_server().await;
+    let with_extensions = ProxiedClient::connect(&server).await;
+    let without_extensions = ProxiedClient::connect_without_extensions(&server).await;
+    for client in [with_extensions, without_extensions] {
+        let integer = AtomicInteger::new(&client.zk, "/integer");
+        for (limit, step) in [(i32::MAX, 1), (i32::MIN, -1)] {
+            integer.set(&(limit - step)).await.unwrap();
+            assert_eq!(integer.add(step).await, Ok(limit));
+            let overflow = integer.add(step).await;
+            assert!(matches!(overflow, Err(Error::InvalidArgument { .. })));
+            assert_eq!(integer.get().await, Ok(Some(limit)));
+        }
+        let long = AtomicLong::new(&client.zk, "/long");
+        for (limit, step) in [(i64::MAX, 1), (i64::MIN, -1)] {
+            long.set(&(limit - step)).await.unwrap();
+            assert_eq!(long.add(step).await, Ok(limit));
+            let overflow = long.add(step).await;
+            assert!(matches!(overflow, Err(Error::InvalidArgument { .. })));
+            assert_eq!(long.get().await, Ok(Some(limit)));
+        }
+    }
 }

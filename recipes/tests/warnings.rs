@@ -36,7 +36,7 @@ pub(crate) async fn wait_for_warning(text: &str) {
 }
 
 /// Collects the warnings of this thread until it is dropped.
-struct WarningLog {
+pub(crate) struct WarningLog {
     file: NamedTempFile,
     _default: DefaultGuard,
     /// If only one dispatcher exists, a thread without it disables log lines for all threads.
@@ -44,7 +44,7 @@ struct WarningLog {
 }
 
 impl WarningLog {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let file = NamedTempFile::new().unwrap();
         let second = Dispatch::new(NoSubscriber::new());
         let subscriber = tracing_subscriber::fmt()
@@ -58,7 +58,7 @@ impl WarningLog {
         }
     }
 
-    fn read(&self) -> String {
+    pub(crate) fn read(&self) -> String {
         std::fs::read_to_string(&self.file).unwrap()
     }
 }

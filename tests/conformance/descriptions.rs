@@ -445,12 +445,8 @@ pub(super) const RECIPES: &[(&str, Describe)] = &[
     }),
     ("TaskPool publish", || {
         Writer::new(
-            async |actor: Actor, value: u16| {
-                Ok(pool(&actor)
-                    .publish(actor.name(), &Task::new(value.to_string()))
-                    .await?)
-            },
-            async |actor: Actor, _| Ok(pool(&actor).pause(actor.name()).await.map(drop)?),
+            async |actor: Actor, value: u16| write_task_value(&actor, value, false).await,
+            async |actor: Actor, value: u16| write_task_value(&actor, value, true).await,
             async |actor: Actor| {
                 let task = pool(&actor).status().await?.pop().map(|status| status.task);
                 Ok(task.and_then(|task| Some(parse(&task.data)? + u16::from(task.paused))))
@@ -534,6 +530,18 @@ fn guard_until_stream_ends(term: Term) -> ResourceGuard {
         term,
         release: Box::pin(future::ok(())),
     }
+}
+
+/// The value of a task is its data, and one more if it is paused. A pause outlasts each publish, so
+/// only the first update of a task can be a pause.
+async fn write_task_value(actor: &Actor, value: u16, may_pause: bool) -> Result<()> {
+    let (pool, name) = (pool(actor), actor.name());
+    let is_paused = pool.task(name).await?.is_some_and(|task| task.paused);
+    if may_pause && !is_paused {
+        return Ok(pool.pause(name).await.map(drop)?);
+    }
+    let data = value - u16::from(is_paused);
+    Ok(pool.publish(name, &Task::new(data.to_string())).await?)
 }
 
 fn parse(data: &[u8]) -> Option<u16> {

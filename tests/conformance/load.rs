@@ -141,12 +141,12 @@ const STATED_COSTS: &[(&str, &str, &str)] = &[
     (
         "RwLock read",
         recipe_source!("lock/rw.rs"),
-        "A reader lists all contenders",
+        "A reader lists all writers",
     ),
     (
         "RwLock upgrade",
         recipe_source!("lock/rw.rs"),
-        "A reader lists all contenders",
+        "An upgrade lists all contenders",
     ),
     (
         "DoubleBarrier",

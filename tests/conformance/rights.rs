@@ -12,7 +12,7 @@ use super::network::{Fault, Role};
 use super::run::LifecycleStep::Prepare;
 use super::run::{CYCLE, TableCell, TestRun};
 use super::situations::{move_to_chroot, run_cycle_with_fault};
-use super::surroundings::is_callers_znode;
+use super::surroundings::{follows_the_path, is_callers_znode};
 
 /// The ACLs that an operator has set before the application starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,8 +113,10 @@ async fn restrict(run: &mut TestRun, recipe: &str, rights: Rights, subject: &str
     run.client.add_auth("digest", login(subject)).await?;
     run.admin.add_auth("digest", login(PEER)).await?;
 
-    // Curator has no such recipes. They share their data only with users whose hashes they know.
-    let needs_hashes = recipe == "ConfigStore" || has_records(recipe) && subject != PEER;
+    // A recipe protects its znodes, so it shares them only with users whose hashes it knows.
+    let has_hidden_peer =
+        subject != PEER && (rights == Rights::WithoutAdmin || has_records(recipe));
+    let needs_hashes = recipe == "ConfigStore" || has_hidden_peer;
     // A worker writes each job that it begins.
     let shared_perms = match recipe {
         "JobQueue" => Perms::READ | Perms::WRITE,
@@ -170,20 +172,22 @@ fn check_marker_places(run: &TestRun, recipe: &str, rights: Rights) -> Result<()
     Ok(())
 }
 
-/// A derived znode keeps the readers of the path. Hidden hashes do not make a record public.
+/// A derived znode keeps the readers of the path. Hidden hashes make no znode public.
 fn check_derived_acls(run: &TestRun, recipe: &str, rights: Rights) -> Result<()> {
     let state = run.network.state();
     for (path, acl) in &state.created {
         let znode = state.znodes.get(path);
         let is_kept = znode.is_some_and(|znode| !znode.mode.is_ephemeral());
-        if !is_kept || !path.contains(PATH) || is_callers_znode(path) {
+        if !path.contains(PATH) || !follows_the_path(recipe, path) {
             continue;
         }
         let has_id = |id: Id| acl.iter().any(|entry| entry.id == id);
         let is_right = match rights {
-            Rights::DefaultAcl => has_id(Id::new("digest", READER)),
-            Rights::WithoutAdmin if has_records(recipe) => !has_id(Id::anyone()),
-            _ => true,
+            Rights::DefaultAcl if is_kept && !is_callers_znode(path) => {
+                has_id(Id::new("digest", READER))
+            }
+            Rights::RestrictedRoot => true,
+            _ => !has_id(Id::anyone()),
         };
         ensure!(is_right, "{path} has {acl:?}");
     }

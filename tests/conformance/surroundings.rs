@@ -15,7 +15,7 @@ use super::SESSION_TIMEOUT;
 use super::Verdict::{self, Empty, Passed};
 use super::network::{Fault, Role};
 use super::run::LifecycleStep::{Prepare, Start, Stop, Work};
-use super::run::{SETTLE_TIME, TableCell, VirtualRuntime};
+use super::run::{SETTLE_TIME, TableCell, VirtualRuntime, is_marker};
 
 /// With the default threads of the client, no guard and no task depends on the caller's runtime.
 /// Only this rule uses the real clock.
@@ -41,10 +41,11 @@ pub(super) fn a_recipe_outlives_the_runtime_of_its_caller(cell: &mut TableCell) 
     })
 }
 
-/// An operator protects the path, and the client has no default ACL. Only the znodes with the
-/// caller's own data get the ACL of the client, as with a plain create.
+/// An operator protects the path, and the client has no default ACL. Each znode of the recipe gets
+/// the ACL of the path.
 pub(super) fn derived_znodes_follow_the_path(cell: &mut TableCell) -> Result<Verdict> {
     let acl = vec![Acl::new(Perms::ALL, Id::new("ip", "127.0.0.0/8"))];
+    let recipe = cell.recipe_type().to_owned();
     cell.check(async |mut run| {
         run.admin
             .create(&run.actors.peer.path, "")
@@ -53,17 +54,31 @@ pub(super) fn derived_znodes_follow_the_path(cell: &mut TableCell) -> Result<Ver
         for step in [Prepare, Start, Work, Stop] {
             run.steps(&[step]).await?;
             let znodes = run.network.state().znodes.clone();
-            for (path, znode) in znodes {
+            for path in znodes.into_keys() {
                 let Some((actual, _)) = run.admin.get_acl(&path).submit().optional().await? else {
                     continue;
                 };
-                let is_derived =
-                    path != run.root && !znode.mode.is_ephemeral() && !is_callers_znode(&path);
+                let is_derived = path != run.root && follows_the_path(&recipe, &path);
                 ensure!(!is_derived || actual == acl, "{path} has {actual:?}");
             }
         }
         Ok(())
     })
+}
+
+/// Whether the znode gets its ACL from the actors' path. Some descriptions give a recipe a child of
+/// that path, and a recipe's own path inherits no ACL.
+pub(super) fn follows_the_path(recipe: &str, path: &str) -> bool {
+    const RECIPES_AT_A_CHILD: &[&str] = &[
+        "Barrier",
+        "ChildrenCache",
+        "MultiLock",
+        "PersistentNode",
+        "TreeCache",
+        "TtlNode",
+    ];
+    let is_own_path = RECIPES_AT_A_CHILD.contains(&recipe) && is_callers_znode(path);
+    !is_own_path && !is_marker(path)
 }
 
 /// Whether the znode is an item or a job, or has a name that the caller has chosen for it.

@@ -107,5 +107,5 @@ async fn fail_holders_in_turn(contest: &LockContest) {
     paused.unpause().await.unwrap();
     let code = timeout(WAIT_TIMEOUT, paused.wait_for_exit()).await;
     let code = code.expect("zk ends the work of a holder that was paused");
-    assert_eq!(code.unwrap(), 1);
+    assert_eq!(code.unwrap(), 123, "the exit code after a loss");
 }

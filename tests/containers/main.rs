@@ -11,6 +11,7 @@ mod compose;
 mod contenders;
 mod full_tree;
 mod image;
+mod kit;
 mod members;
 mod recipes;
 mod upgrades;

@@ -24,7 +24,8 @@ fn start_with_data(settings: &EnsembleSettings) -> (Ensemble, GuidePage) {
     let mut ensemble = Ensemble::start_secured(settings);
     let mut page = read_page();
     page.run(
-        "zk create /app 1; zk create /locks; zk create /app/key 2 digest:a:b:r",
+        "zk create /app 1; zk create /locks; \
+         zk create /app/key 2 digest:a:D/InIHSb7yEEbrWz8b9l71RjZJU=:r",
         &mut ensemble,
     );
     (ensemble, page)

@@ -209,7 +209,7 @@ fn servers_that_each_run_alone_are_not_one_ensemble() {
 /// The members 1 and 2 list 1, 2 and 3. The members 3 and 4 list 3, 4 and 5.
 #[test]
 fn two_leaders_are_not_one_ensemble() {
-    let settings = EnsembleSettings::new(&[Ours; 5]);
+    let settings = EnsembleSettings::new(&[Ours; 5]).set("admin.console", "read-only");
     let mut ensemble = Ensemble::new(&settings.with_admin_server());
     for sid in [1, 2, 3, 4] {
         let unknown = if sid <= 2 {

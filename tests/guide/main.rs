@@ -2,6 +2,8 @@
 //! generates the tests.
 
 #[cfg(test)]
+mod grpc;
+#[cfg(test)]
 mod links;
 #[cfg(test)]
 mod troubleshooting;
@@ -17,6 +19,7 @@ use zk_client::{Client, ErrorKind};
     unreachable_pub,
     unused_variables,
     clippy::disallowed_methods,
+    clippy::disallowed_types,
     clippy::print_stdout,
     clippy::indexing_slicing,
     reason = "examples omit their application"
@@ -84,6 +87,7 @@ impl Effect {
             ("jobs.md", "send_messages") => ("/jobs/sms/done", ""),
             ("jobs.md", "send_newsletters") => ("/schedules/newsletter", "next_time"),
             ("jobs.md", "send_receipts") => ("/jobs/receipts/done", ""),
+            ("jobs.md", "trace_exports") => ("/jobs/exports/done", ""),
             ("queues.md", "ship_orders") => ("/orders-claims", ""),
             ("queues.md", "consume_until_shutdown") => ("/parcels-claims", ""),
             ("scheduled-jobs.md", "report_every_night") => ("/schedules/report", "next_time"),
@@ -94,6 +98,8 @@ impl Effect {
             ("services.md", "serve") => ("/services/web/host-1", ""),
             ("tasks.md", "import") => ("/import/locks/orders", ""),
             ("tasks.md", "import_in_batches") => ("/import/locks/orders", ""),
+            ("tasks.md", "serve_shards") => ("/carts/locks/15", ""),
+            ("tasks.md", "count_views") => ("/view-counts/1", ""),
             ("tasks.md", "poll_feeds") => ("/feeds/locks/news", ""),
             ("tasks.md", "open_accounts") => ("/account-1", ""),
             ("tasks.md", "replicate") => ("/copy/progress/orders", "41"),

@@ -217,6 +217,7 @@ fn fill_tree(client: &mut RawClient) {
 fn a_directory_goes_from_ours_to_apache_and_back() {
     let directory = tempfile::tempdir().unwrap();
     let settings = golden_settings(directory.path());
+    let settings = settings.set("sessionPasswords.apacheCompatible", "true");
 
     let server = ServerProcess::start(ServerKind::Ours, &settings);
     let mut client = super_client(&server);

@@ -7,7 +7,7 @@ use serde_json::json;
 use zk_client::Client;
 use zk_proto::quorum::ServerState;
 use zk_recipes::{ConfigStore, Group, JobError, JobQueue, LeaderLatch, LockOptions, Mutex, Queue};
-use zk_server::config::FourLetterWords;
+use zk_server::config::{ConsoleMode, FourLetterWords};
 use zk_server::{Config, RunningServer, Server, local_ensemble};
 use zk_tests::reserve_address;
 
@@ -22,6 +22,7 @@ async fn start_ensemble(dir: &Path, whitelist: &str) -> Vec<RunningServer> {
         config.client_port.four_letter_words = FourLetterWords::parse(whitelist);
         config.admin.is_enabled = true;
         config.admin.port = 0;
+        config.admin.console = Some(ConsoleMode::Writable);
         let server = Server::builder().config(config).member(member.membership);
         let server = server.peer_listeners(member.listeners);
         servers.push(server.start().await.unwrap());
@@ -94,6 +95,15 @@ async fn a_browser_shows_every_view_and_follows_the_leader() {
             .await
             .unwrap();
     }
+    let check = |value: &serde_json::Value| match value["rate"] == 100 {
+        true => Err("<b>too fast</b>"),
+        false => Ok(()),
+    };
+    let options = |name: &str| zk_recipes::config::ConfigOptions::default().report_as(name);
+    let _instances = [
+        zk_recipes::Config::with_options(&zk, "/app/config", options("web-1")),
+        zk_recipes::Config::with_options(&zk, "/app/config", options("web-2").check(check)),
+    ];
     zk.create("/app/text", "<img src=x onerror=alert(1)>")
         .await
         .unwrap();

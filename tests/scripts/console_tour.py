@@ -276,6 +276,8 @@ def act_on_recipes(tour):
     confirm(tour, "Ask to release", ["Ask reporter-1 to release?"])
     tour.wait_for("holds it, was asked to release")
     tour.click("/app/config")
+    tour.wait_for("2 instances", "web-1", "up to date", "rejects the newest value: not a valid value: <b>too fast</b>")
+    tour.keep("instances")
     tour.click("Compare")
     tour.wait_for('-   "rate": 50', '+   "rate": 100', '    "id": 18446744073709551615')
     tour.keep("compare")

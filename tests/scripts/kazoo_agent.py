@@ -8,7 +8,8 @@ import threading
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import NoNodeError
-from kazoo.recipe.lock import Lock
+from kazoo.recipe.lock import Lock, Semaphore
+from kazoo.retry import ForceRetryError
 
 SERVER, TIMEOUT_MS, LAYOUT, ID = sys.argv[1:]
 WITH_CURATOR = LAYOUT == "all"
@@ -20,10 +21,21 @@ zk = KazooClient(SERVER, timeout=int(TIMEOUT_MS) / 1000, connection_retry=retry,
 held = {}
 
 
+class InContainer:
+    """Makes a lock or a semaphore create its directory again after the servers have deleted it."""
+
+    def _inner_acquire(self, *args, **kwargs):
+        try:
+            return super()._inner_acquire(*args, **kwargs)
+        except NoNodeError:
+            self.assured_path = False
+            raise ForceRetryError()
+
+
 def curator_lock(name, *excluded):
     """Returns a function that creates locks whose znodes Curator recognises."""
     names = {"_NODE_NAME": name, "_EXCLUDE_NAMES": list(excluded)}
-    return functools.partial(type("CuratorLock", (Lock,), names), zk)
+    return functools.partial(type("CuratorLock", (InContainer, Lock), names), zk)
 
 
 def hold(lock):
@@ -34,7 +46,7 @@ def hold(lock):
 def semaphore(path):
     if not WITH_CURATOR:
         return hold(zk.Semaphore(path, ID))
-    permits = zk.Semaphore(f"{path}/leases")
+    permits = type("CuratorSemaphore", (InContainer, Semaphore), {})(zk, f"{path}/leases")
     permits.lock_path = f"{path}/locks"
     return hold(permits)
 

@@ -8,12 +8,19 @@
 //! | `Handle`, `SessionRef` | `handle/recipe_support.rs` |
 //! | `ClientBuilder`, `Error`, `Create`, `ChildPages`, `Pending`, `Take`, `Txn` | its own file |
 
+pub use crate::codec::json_encoder::encode_json;
+pub use crate::codec::json_error::describe_json_error;
+pub use crate::codec::{decode_json, skip_byte_order_mark};
+pub use crate::escape::{Escaped, is_control_character};
 pub use crate::net::connect_string::ConnectString;
 pub use crate::ops::acl_copy::{has_hidden_hash, has_same_readers};
 pub use crate::ops::admin::ReadSnapshot;
+pub use crate::ops::batch_read::{NodeReply, READS_PER_REQUEST_MAX};
 pub use crate::ops::derived_acl::AclRule;
+pub use crate::ops::leaf_acl::LeafKind;
 pub use crate::ops::marker::MARKER_DIRECTORY;
 pub use crate::ops::pages::PageNames;
+pub use crate::ops::pipeline::{PIPELINE_DEPTH, pipeline};
 pub use crate::ops::retry::Retry;
 pub use crate::ops::txn::TxnOwned;
 pub use crate::ops::value_node::{KEEP_NODE, ValueNode};

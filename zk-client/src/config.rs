@@ -208,7 +208,7 @@ pub(crate) struct ValidatedConfig {
     pub(crate) servers: ConnectString,
     /// The scheme and the proof of each identity, from the configuration and from the builder.
     pub(crate) auths: Vec<(String, Bytes)>,
-    pub(crate) default_acl: Vec<Acl>,
+    pub(crate) default_acl: Option<Vec<Acl>>,
     pub(crate) resume: Option<SessionToken>,
     pub(crate) dialer: Dialer,
     pub(crate) runtimes: BackgroundRuntimes,

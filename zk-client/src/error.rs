@@ -9,6 +9,9 @@ use crate::net::connect_string::ConnectStringError;
 use crate::state::SessionEnd;
 use crate::watch::event::WatchEnd;
 
+const OPTIMIZED_WATCHES_HINT: &str = "Apache's WatchManagerOptimized has no persistent watches: \
+                                      remove the setting watchManagerName from the servers";
+
 /// The result of an operation.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -231,6 +234,9 @@ struct ErrorDetails {
 
 impl Error {
     pub(crate) fn new(op: OpCode, path: Option<String>, kind: ErrorKind, outcome: Outcome) -> Self {
+        // Apache's server gives this code for any exception.
+        let lacks_persistent_watches =
+            op == OpCode::ADD_WATCH && kind == ErrorKind::Server(ErrorCode::MARSHALLING_ERROR);
         Self(Box::new(ErrorDetails {
             op,
             path,
@@ -242,7 +248,7 @@ impl Error {
             server: None,
             zxid: Zxid::ZERO,
             request_bytes: 0,
-            hint: None,
+            hint: lacks_persistent_watches.then_some(OPTIMIZED_WATCHES_HINT),
         }))
     }
 
@@ -413,6 +419,12 @@ impl Error {
     pub fn with_hint(mut self, hint: &'static str) -> Self {
         self.0.hint = Some(hint);
         self
+    }
+
+    /// The advice at the end of the message.
+    #[must_use]
+    pub fn hint(&self) -> Option<&'static str> {
+        self.0.hint
     }
 }
 

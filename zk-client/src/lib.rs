@@ -115,6 +115,7 @@ mod command;
 mod config;
 mod driver;
 mod error;
+mod escape;
 mod handle;
 mod logged_warnings;
 mod metrics;

@@ -120,9 +120,13 @@ const POLLS_PER_ROUND: u32 = 61;
 /// A busy session gets one turn in each round, so a round has room for hundreds of other sessions.
 const SESSION_POLLS_PER_ROUND: u32 = 1024;
 const EXIT_ROUNDS: u32 = 256;
-/// With the rest of the exit, a dead server costs less than a second.
+/// With the rest of the exit, a dead server costs less than a second. On a slow ensemble,
+/// closeSession takes longer, and the session may have to expire. An application can call `close`
+/// with more time.
 const EXIT_WAIT_MAX: Duration = Duration::from_millis(900);
-/// The part of that time for the final tasks of a client. The rest is for closing its session.
+/// The part of that time for the final tasks of a client. The rest is for closing its session. If
+/// the tasks take longer, the client logs a warning, and items that a queue has removed may be
+/// lost.
 pub(crate) const EXIT_FINAL_TASKS_WAIT_MAX: Duration = Duration::from_millis(700);
 
 #[cfg(test)]

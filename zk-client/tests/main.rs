@@ -11,4 +11,5 @@ mod owned;
 mod retry;
 mod shutdown;
 mod slow_servers;
+mod subtrees;
 mod turns;

@@ -64,8 +64,8 @@ pub(crate) struct ServerContext {
     pub(crate) peers: Option<Arc<PeerContext>>,
     /// The status that the loop reported last.
     pub(crate) status: watch::Sender<ServerStatus>,
-    /// The zxid and the length of the last snapshot that the snapshot thread has written.
-    pub(crate) newest_snapshot: watch::Sender<Option<(Zxid, u64)>>,
+    /// The zxid and the length of the last snapshot. It has no length if it did not fit on disk.
+    pub(crate) newest_snapshot: watch::Sender<(Zxid, Option<u64>)>,
     /// Cancelled to stop the server.
     pub(crate) stop: CancellationToken,
     /// Whether the server stops only to start again with restored data.

@@ -41,7 +41,8 @@ use crate::security::{PortTls, accept_with};
 const CONNECTIONS_MAX: usize = 256;
 /// Maximum size of a request's first line and headers.
 const HEAD_BYTES_MAX: usize = 16 << 10;
-/// Time limit from a request to the start of its answer.
+/// Time limit from a request to the start of its answer. It allows several writes of a slow
+/// ensemble. After the limit, the client gets the status 503.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The connection on which a request has arrived. Each request has it as an extension, in an `Arc`.

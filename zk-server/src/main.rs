@@ -21,7 +21,7 @@ use sd_notify::NotifyState;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
-use zk_server::config::{FourLetterWords, JVM_VARIABLES, ListenAddress, LoadedConfig};
+use zk_server::config::{ConsoleMode, FourLetterWords, JVM_VARIABLES, ListenAddress, LoadedConfig};
 use zk_server::logging::{LogFormat, LogWriter};
 use zk_server::{
     Config, ConfigError, FULL_VERSION, LocalMember, RunningServer, Server, ServerBuilder,
@@ -375,6 +375,7 @@ fn dev_config(data: &Path, port: u16, tls: Option<&GeneratedFiles>) -> Config {
     let mut config = Config::dev(data, port);
     config.admin.is_enabled = true;
     config.admin.trusts_every_caller = true;
+    config.admin.console = Some(ConsoleMode::Writable);
     config.admin.port = match port.checked_add(DEV_CONSOLE_OFFSET) {
         _ if port == 0 => 0,
         above => above.unwrap_or_else(|| port - DEV_CONSOLE_OFFSET),

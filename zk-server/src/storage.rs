@@ -3,7 +3,7 @@
 //!
 //! The log thread takes all waiting transactions, writes them together and syncs once. So the
 //! longer a sync takes, the more transactions share the next one. If a write or a sync fails, the
-//! server stops.
+//! server stops. Only a snapshot that finds the disk full is skipped.
 //!
 //! The other two threads work in the background with a lower priority. The space thread works in
 //! small pieces, so that the log can use the disk in between.
@@ -195,6 +195,7 @@ impl StorageThread {
             snapshots,
             config: config.storage.clone(),
             budget,
+            skipped_bytes: None,
             purged_at: None,
             stats: Arc::clone(stats),
             to_space: to_space.clone(),
@@ -702,6 +703,8 @@ struct SnapshotThread {
     snapshots: SnapshotStore,
     config: StorageConfig,
     budget: DiskBudget,
+    /// The estimated length of the last snapshot, if it did not fit on the disk.
+    skipped_bytes: Option<u64>,
     purged_at: Option<Instant>,
     /// See [`StorageThread::finish_final_snapshot`].
     finishes_final_snapshot: Arc<AtomicBool>,
@@ -747,6 +750,7 @@ impl SnapshotThread {
         let is_final = || self.finishes_final_snapshot.load(Relaxed);
         let is_wanted = || !self.to_loop.is_closed() || is_final();
         let source = reporting_source(view, &self.to_loop);
+        let estimated_bytes = source.estimated_bytes();
         let written = if is_final() {
             write_snapshot_if_room(&mut self.snapshots, source)
         } else {
@@ -762,8 +766,20 @@ impl SnapshotThread {
                 return Ok(());
             }
             Err(SnapshotError::Cancelled) => return Ok(()),
+            Err(error @ SnapshotError::NoSpace { .. }) => {
+                if self.skipped_bytes.replace(estimated_bytes).is_none() {
+                    warn!(
+                        bytes = estimated_bytes,
+                        "skipping snapshots, because {error}; the log grows until it fills the \
+                         disk: enlarge the disk, or delete znodes"
+                    );
+                }
+                _ = self.to_loop.send(Input::SnapshotSkipped { zxid }.into());
+                return Ok(());
+            }
             Err(error) => return Err(DataError::Snapshot(error).into()),
         };
+        self.skipped_bytes = None;
         self.stats.snapshot_time.add(to_millis(start.elapsed()));
         info!(
             path = %file.path.display(), bytes = file.bytes, took = ?start.elapsed(),
@@ -795,7 +811,9 @@ impl SnapshotThread {
             Ok(volumes) => report_disk_space(&volumes, &self.stats),
             Err(error) => warn!(%error, "cannot limit the disk space of old files"),
         }
-        match self.budget.shortfall_bytes(&self.snapshots) {
+        let newest_bytes = self.snapshots.newest_snapshot_bytes();
+        let snapshot_bytes = self.skipped_bytes.unwrap_or(newest_bytes);
+        match self.budget.shortfall_bytes(&self.snapshots, snapshot_bytes) {
             Ok(bytes) => self.stats.disk_space.shortfall_bytes.store(bytes, Relaxed),
             Err(error) => warn!(%error, "cannot measure the disks"),
         }

@@ -18,6 +18,9 @@ use crate::common::{assert_contains, start_server, start_when_unlocked};
 /// `root` is the only administrator of `/`, and an ACL hides one znode from all callers.
 #[rustfmt::skip]
 const TABLE: &[(&str, &[(&str, &str)])] = &[
+    ("plain no-console", &[
+        ("", "srvr read | srvr names cons | names"),
+    ]),
     ("plain", &[
         ("", "srvr read | srvr names cons console | names"),
         ("root", "srvr read | srvr names cons console | names"),
@@ -240,6 +243,9 @@ async fn create_tree(dir: &Path) {
 
 fn protected_config(dir: &Path, protections: &str) -> Config {
     let mut lines = vec![ADMIN_LINES, COMMON_LINES];
+    if !protections.contains("no-console") {
+        lines.push("admin.console=read-only");
+    }
     for name in protections.split(' ') {
         lines.extend(match name {
             "plain" => vec!["clientPort=0"],
@@ -253,6 +259,7 @@ fn protected_config(dir: &Path, protections: &str) -> Config {
             "sasl" => vec![SASL_LINES, "sessionRequireClientSASLAuth=true"],
             "https" => vec![HTTPS_LINES],
             "words" => vec!["4lw.commands.whitelist=*"],
+            "no-console" => vec![],
             "writable" => vec!["admin.console=writable"],
             "trusted-root" => vec!["admin.trustRootAcl=true"],
             "no-acls" => vec!["skipACL=yes"],

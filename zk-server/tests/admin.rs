@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use tempfile::tempdir;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
+use zk_server::config::ConsoleMode;
 use zk_server::{Config, RunningServer, Server};
 use zk_testkit::Ensemble;
 use zk_testkit::raw::AsyncRawClient;
@@ -311,6 +312,7 @@ async fn commands_reset_the_statistics_and_set_the_trace_mask() {
 async fn commands_reject_foreign_pages_and_answer_programs_at_any_host_name() {
     let (_dir, server) = start_temp_server(|config| {
         enable_admin_server(config);
+        config.admin.console = Some(ConsoleMode::ReadOnly);
         config.admin.host_names = vec!["zk.example".to_owned()];
     })
     .await;

@@ -819,12 +819,15 @@ async fn check_fails_where_a_start_would_and_accepts_a_running_server() {
 }
 
 #[test]
-fn a_start_and_check_name_an_earlier_format_and_move_nothing() {
+fn a_start_and_check_name_a_later_format_and_move_nothing() {
     let dir = tempdir().unwrap();
     let files = dir.path().join("version-2");
     std::fs::create_dir(&files).unwrap();
     std::fs::write(files.join("lock"), "").unwrap();
-    let mark = include_bytes!("../../tests/golden/formats/flushed-2/flushed");
+    let mut mark = *include_bytes!("../../tests/golden/formats/flushed-3/flushed");
+    for version_offset in [7, 512 + 7] {
+        mark[version_offset] = 99;
+    }
     std::fs::write(files.join("flushed"), mark).unwrap();
     std::fs::write(dir.path().join("myid"), "1").unwrap();
     // A member would quarantine a corrupt file.
@@ -833,8 +836,8 @@ fn a_start_and_check_name_an_earlier_format_and_move_nothing() {
     for verb in ["check", "start-foreground"] {
         let output = run_to_exit(&[verb, &config]);
         let errors = to_text(&output.stderr);
-        assert_contains(&errors, "flushed was written by an earlier release");
-        assert_contains(&errors, "version 2, and this release writes version 3");
+        assert_contains(&errors, "flushed was written by a later release");
+        assert_contains(&errors, "version 99, and this release writes version 3");
         assert_eq!(output.status.code(), Some(3), "{verb}");
         assert_eq!(files.read_dir().unwrap().count(), 2);
         assert_eq!(std::fs::read(files.join("flushed")).unwrap(), mark);

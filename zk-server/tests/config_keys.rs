@@ -549,9 +549,10 @@ async fn a_lower_limit_refuses_a_list_that_the_default_accepts() {
 }
 
 #[tokio::test]
-async fn with_a_secret_the_password_of_a_session_does_not_follow_from_its_id() {
+async fn the_password_of_a_session_follows_from_its_id_only_on_request() {
     for (line, follows) in [
-        ("", true),
+        ("", false),
+        ("sessionPasswords.apacheCompatible=true", true),
         ("sessionPasswords.secret=sixteen-characters", false),
     ] {
         let (_disk, server, _client) = start_with_config_lines(line).await;

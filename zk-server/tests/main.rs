@@ -10,6 +10,7 @@ mod audit;
 mod binary;
 mod common;
 mod config_keys;
+mod console_walk;
 mod ensemble;
 mod fairness;
 mod four_letter;

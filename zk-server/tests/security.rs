@@ -258,7 +258,8 @@ fn the_check_reports_an_expired_revocation_list() {
 #[tokio::test]
 #[cfg_attr(not(target_os = "linux"), ignore = "needs the address 127.0.0.2")]
 async fn a_server_with_only_a_secure_port_reports_its_role_and_hides_its_console() {
-    let lines = format!("{TLS_LINES} {ADMIN_LINES} admin.serverAddress=127.0.0.2");
+    let lines =
+        format!("{TLS_LINES} {ADMIN_LINES} admin.serverAddress=127.0.0.2 admin.console=read-only");
     let (dir, server) = try_start(&lines).await.unwrap();
     let mut config = parse_config(dir.path(), &lines);
     config.client_port.secure.as_mut().unwrap().port = server.secure_addr().unwrap().port();
@@ -406,7 +407,7 @@ async fn an_http_port_verifies_a_certificate_once_for_each_connection() {
     fs::copy(golden("ca.pem"), &ca).unwrap();
     let lines = format!(
         "{TLS_LINES} {ADMIN_LINES} admin.forceHttps=true admin.needClientAuth=true \
-         ssl.trustStore.location={}",
+         admin.console=read-only ssl.trustStore.location={}",
         ca.display()
     );
     let (_dir, server) = try_start(&lines).await.unwrap();

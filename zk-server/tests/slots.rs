@@ -25,6 +25,7 @@ const BUDGET_BYTES: usize = 64 << 20;
 
 fn enable_http(config: &mut Config) {
     (config.admin.is_enabled, config.admin.port) = (true, 0);
+    config.admin.console = Some(ConsoleMode::Writable);
     (config.metrics.is_enabled, config.metrics.port) = (true, 0);
     config.metrics.address = ListenAddress::Loopback;
     config.core.memory.client_bytes = Some(BUDGET_BYTES);
@@ -330,13 +331,12 @@ async fn the_console_shows_children_without_reading_the_whole_list() {
 }
 
 #[tokio::test]
-async fn the_console_is_writable_only_on_loopback_unless_it_is_configured() {
+async fn the_console_allows_only_what_its_setting_names() {
     use ConsoleMode::{Off, ReadOnly, Writable};
     use ListenAddress::{AnyIpv4, Loopback};
     for (mode, address, host, read, write) in [
-        (None, Loopback, OPERATOR, "200 OK", "200 OK"),
-        (None, Loopback, ATTACKER, "200 OK", "is read-only"),
-        (None, AnyIpv4, OPERATOR, "200 OK", "is read-only"),
+        (None, Loopback, OPERATOR, "404 Not", "404 Not"),
+        (None, AnyIpv4, ATTACKER, "404 Not", "404 Not"),
         (Some(Writable), AnyIpv4, ATTACKER, "200 OK", "200 OK"),
         (Some(ReadOnly), Loopback, OPERATOR, "200 OK", "is read-only"),
         (Some(Off), Loopback, OPERATOR, "404 Not", "404 Not"),
@@ -348,7 +348,10 @@ async fn the_console_is_writable_only_on_loopback_unless_it_is_configured() {
         })
         .await;
         assert_contains(&get(&server, "/livez").await, "200 OK");
+        assert_contains(&get(&server, "/commands/ruok").await, "200 OK");
         assert_contains(&get(&server, "/console/api/node?path=/").await, read);
+        let has_hint = get(&server, "/").await.contains("admin.console=read-only");
+        assert_eq!(has_hint, read != "200 OK", "{mode:?}");
         let jobs = ["change_job", "change_jobs", "pause_jobs"];
         let others = ["set", "set_acl", "set_quota", "delete"]
             .into_iter()

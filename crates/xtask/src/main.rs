@@ -44,7 +44,7 @@ enum Task {
         #[arg(long)]
         seed: Option<u64>,
     },
-    /// Compares with Apache ZooKeeper, Curator and kazoo, and writes docs/benchmarks.md.
+    /// Compares with other servers and libraries, and writes docs/benchmarks.md.
     Bench {
         /// The Cargo profile of the binaries.
         #[arg(long, default_value = "release")]

@@ -83,9 +83,9 @@ pub(crate) const PKITS: ExternalTool = ExternalTool {
     install_hint: "pip install cryptography_vectors",
 };
 pub(crate) const DOCKER: ExternalTool = ExternalTool {
-    name: "a running Docker engine and docker-compose",
-    probe: "docker version && docker-compose version",
-    install_hint: "apt-get install docker.io docker-compose",
+    name: "a running Docker engine, and Compose 2 or newer as docker-compose",
+    probe: "docker version && docker-compose version --short | grep -qv '^1\\.'",
+    install_hint: "apt-get install docker.io; micromamba install -c conda-forge docker-compose",
 };
 
 pub(crate) const PROMETHEUS: ExternalTool = ExternalTool {

@@ -1,6 +1,7 @@
 //! Reads and prints ACLs in the format of zkCli: `scheme:id:perms`, joined by commas.
 
 use zk_proto::{Acl, Id, Perms};
+use zk_server_core::DigestAlgorithm;
 
 /// An ACL on the command line. With a plain `Vec`, clap would expect an argument that can be
 /// repeated.
@@ -22,8 +23,21 @@ const PERMISSION_LETTERS: [(char, Perms); 5] = [
 
 /// Reads an ACL. An id can contain colons, because the scheme ends at the first colon and the
 /// permissions begin after the last one.
+/// The subject of a certificate can also contain commas.
 pub(crate) fn parse_acl(text: &str) -> Result<Vec<Acl>, String> {
-    text.split(',').map(parse_entry).collect()
+    let mut acl = Vec::new();
+    let mut parts = text.split(',');
+    while let Some(first) = parts.next() {
+        let mut entry = first.trim_start().to_owned();
+        while entry.starts_with("x509:")
+            && parse_entry(&entry).is_err()
+            && let Some(part) = parts.next()
+        {
+            entry = format!("{entry},{part}");
+        }
+        acl.push(parse_entry(&entry)?);
+    }
+    Ok(acl)
 }
 
 fn parse_entry(entry: &str) -> Result<Acl, String> {
@@ -35,6 +49,23 @@ fn parse_entry(entry: &str) -> Result<Acl, String> {
     };
     if perms.is_empty() {
         return Err("no permissions, expected some of cdrwa".to_owned());
+    }
+    let ends_entry = |part: &str| {
+        let perms = part.rsplit_once(':').map(|(_, perms)| perms);
+        perms.is_some_and(|perms| !perms.is_empty() && parse_perms(perms).is_ok())
+    };
+    let parts = id.split(|character: char| character == ';' || character.is_whitespace());
+    if parts.rev().skip(1).any(ends_entry) {
+        return Err("expected a comma between two entries".to_owned());
+    }
+    if id != id.trim() {
+        return Err(format!("the id {id:?} begins or ends with a blank"));
+    }
+    if scheme == "digest" && !DigestAlgorithm::is_possible_identity(id) {
+        let expected = "digest:user:hash:perms, where zk digest USER prints user:hash";
+        return Err(format!(
+            "no login can match this digest; expected {expected}"
+        ));
     }
     Ok(Acl::new(parse_perms(perms)?, Id::new(scheme, id)))
 }
@@ -79,15 +110,27 @@ mod tests {
 
     #[test]
     fn an_entry_is_scheme_id_and_permissions() {
-        let acl = parse_acl("world:anyone:r,digest:bob:ha/sh=:cdrwa,ip:::1:rw").unwrap();
+        let acl =
+            parse_acl("world:anyone:r,digest:bob:D/InIHSb7yEEbrWz8b9l71RjZJU=:cdrwa,ip:::1:rw")
+                .unwrap();
         assert_eq!(
             acl,
             [
                 Acl::new(Perms::READ, Id::anyone()),
-                Acl::new(Perms::ALL, Id::new("digest", "bob:ha/sh=")),
+                Acl::new(
+                    Perms::ALL,
+                    Id::new("digest", "bob:D/InIHSb7yEEbrWz8b9l71RjZJU=")
+                ),
                 Acl::new(Perms::READ | Perms::WRITE, Id::new("ip", "::1")),
             ]
         );
+    }
+
+    #[test]
+    fn a_subject_keeps_its_commas_and_a_blank_may_follow_an_entry() {
+        let acl = parse_acl("x509:CN=ann, O=Acme,C=DE:r, world:anyone:r").unwrap();
+        let ids = Vec::from_iter(acl.into_iter().map(|entry| entry.id));
+        assert_eq!(ids, [Id::new("x509", "CN=ann, O=Acme,C=DE"), Id::anyone()]);
     }
 
     #[test]
@@ -96,7 +139,12 @@ mod tests {
             ("world", "\"world\" does not have the form"),
             ("world:anyone", "\"world:anyone\" does not have the form"),
             ("world:anyone:x", "'x' is not a permission"),
+            ("digest:ann:open-sesame:r", "no login can match"),
+            ("digest:ann:x:r", "no login can match"),
             ("world:anyone:", "no permissions"),
+            ("sasl:a:r;sasl:b:cdrwa", "expected a comma"),
+            ("sasl:a:r world:anyone:r", "expected a comma"),
+            ("sasl: a:r", "the id \" a\" begins or ends"),
             ("world:anyone:r,", "\"\" does not have the form"),
         ] {
             let error = parse_acl(text).unwrap_err();

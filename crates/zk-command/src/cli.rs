@@ -6,20 +6,20 @@ use std::path::PathBuf;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::backup::BackupArgs;
-use crate::barrier::BarrierVerb;
 use crate::bench::BenchArgs;
 use crate::credentials::DigestArgs;
-use crate::cron::CronArgs;
 use crate::files::FilesVerb;
 use crate::help;
 use crate::member::MemberVerb;
 use crate::options::GlobalOptions;
 use crate::pod::PodArgs;
+use crate::recipes::barrier::BarrierVerb;
+use crate::recipes::cron::CronArgs;
+use crate::recipes::with_lock::{LockArgs, RwlockArgs, SemaphoreArgs};
 use crate::restore::RestoreArgs;
 use crate::restore::load::LoadArgs;
 use crate::shell::args::ShellVerb;
 use crate::verbs::Verb;
-use crate::with_lock::{LockArgs, RwlockArgs, SemaphoreArgs};
 
 /// A command line for ZooKeeper. It has all commands of zkCli, runs programs under a lock, prints
 /// log and snapshot files, and measures servers. Without a command it starts an interactive shell.
@@ -34,6 +34,9 @@ use crate::with_lock::{LockArgs, RwlockArgs, SemaphoreArgs};
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) options: GlobalOptions,
+    /// Exit with the code of a script's last line, as zkCli does, even if an earlier one failed
+    #[arg(long, hide = true)]
+    pub(crate) exit_as_zkcli: bool,
     #[command(subcommand)]
     pub(crate) command: Option<CliCommand>,
 }
@@ -247,7 +250,7 @@ mod tests {
             "zk get /a /b",
             "zk ls /a /b",
             "zk stat /a /b",
-            "zk set /a",
+            "zk set /a b 3",
             "zk lock /a",
             "zk lock /a echo",
             "zk bench",

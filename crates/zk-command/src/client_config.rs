@@ -60,7 +60,8 @@ impl ClientProperties {
         }
         if let Some(file) = file {
             let content = std::fs::read(file).map_err(|error| usage(file.display(), error))?;
-            let lines = parse_properties(&content).map_err(|error| usage(file.display(), error))?;
+            let lines = parse_properties(&content)
+                .map_err(|error| usage(format!("{}:{}", file.display(), error.line), error))?;
             for line in lines {
                 let origin = format!("{}:{}", file.display(), line.line);
                 properties.insert(line.key, &line.value, origin, true);
@@ -177,7 +178,7 @@ impl ClientProperties {
             return Ok(None);
         };
         let fail = |error: &dyn Display| usage(path.display(), error);
-        let text = std::fs::read_to_string(path).map_err(|error| fail(&error))?;
+        let text = zk_text::decode(&std::fs::read(path).map_err(|error| fail(&error))?);
         let property = |name: &str| all.get(name).map(|value| value.text.clone());
         let file = JaasFile::parse(&text, property).map_err(|error| fail(&error))?;
         let section = self.take("zookeeper.sasl.clientconfig");

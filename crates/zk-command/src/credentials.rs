@@ -8,7 +8,7 @@ use clap::Args;
 use serde_json::json;
 use zk_startup::config::{DIGEST_ALGORITHMS, DigestAlgorithm};
 
-use crate::error::{CliError, Result, usage_error};
+use crate::error::{CliError, Result, print_to_stderr, usage_error};
 use crate::output::{Printer, TextOrJson};
 
 const AUTH_VARIABLE: &str = "ZK_AUTH";
@@ -32,13 +32,16 @@ pub(crate) fn print_digest(args: &DigestArgs, out: Printer) -> Result {
         return usage_error("expected a name without a colon, and the password on standard input");
     }
     // A terminal would show the password.
-    let mut line = String::new();
-    if !io::stdin().is_terminal() {
-        io::stdin().read_line(&mut line)?;
+    let mut lines = zk_text::lines(io::stdin());
+    let line = (!io::stdin().is_terminal()).then(|| lines.next()).flatten();
+    let line = line.transpose()?;
+    if line.as_ref().is_some_and(|line| !line.is_valid) {
+        return usage_error(format!("standard input: {}", zk_text::UNDECODABLE));
     }
-    let Some(password) = line.lines().next().filter(|password| !password.is_empty()) else {
+    let Some(password) = line.map(|line| line.text).filter(|text| !text.is_empty()) else {
         return usage_error("expected the password from a file or a pipe: zk digest USER < FILE");
     };
+    warn_of_outer_blanks("standard input", &password);
     let login = format!("{}:{password}", args.user);
     let text = args.algorithm.identity(login.as_bytes());
     let json = json!({ "digest": text });
@@ -46,14 +49,15 @@ pub(crate) fn print_digest(args: &DigestArgs, out: Printer) -> Result {
 }
 
 /// Reads the logins in the variable and in `file`. An error does not show their text.
+#[expect(clippy::disallowed_methods, reason = "the user names the file")]
 pub(crate) fn read_logins(file: Option<&Path>) -> Result<Vec<(String, String)>> {
     let variable = env::var_os(AUTH_VARIABLE).unwrap_or_default();
-    let mut logins = parse_logins(AUTH_VARIABLE, &variable.to_string_lossy())?;
+    let mut logins = parse_logins(AUTH_VARIABLE, variable.as_encoded_bytes())?;
     if let Some(file) = file {
         let origin = file.display().to_string();
-        let text = fs::read_to_string(file);
-        let text = text.map_err(|error| CliError::Usage(format!("{origin}: {error}")))?;
-        logins.extend(parse_logins(&origin, &text)?);
+        let content = fs::read(file);
+        let content = content.map_err(|error| CliError::Usage(format!("{origin}: {error}")))?;
+        logins.extend(parse_logins(&origin, &content)?);
     }
     Ok(logins)
 }
@@ -66,12 +70,33 @@ pub(crate) fn parse_auth(text: &str) -> std::result::Result<(String, String), &'
     }
 }
 
-fn parse_logins(origin: &str, text: &str) -> Result<Vec<(String, String)>> {
-    let lines = text.lines().filter(|line| !line.is_empty());
-    let explain = |error| CliError::Usage(format!("{origin}: {error}"));
-    lines
-        .map(|line| parse_auth(line).map_err(explain))
-        .collect()
+/// Skips comments and blank lines. Blanks at the end of a line belong to its password.
+fn parse_logins(origin: &str, content: &[u8]) -> Result<Vec<(String, String)>> {
+    let mut logins = Vec::new();
+    for line in zk_text::lines(content) {
+        let line = line?;
+        let text = line.text.trim_start();
+        if text.is_empty() || text.starts_with('#') {
+            continue;
+        }
+        let login = match line.is_valid {
+            true => parse_auth(text),
+            false => Err(zk_text::UNDECODABLE),
+        };
+        let place = format!("{origin}, line {}", line.number);
+        logins.push(login.map_err(|error| CliError::Usage(format!("{place}: {error}")))?);
+        warn_of_outer_blanks(&place, text);
+    }
+    Ok(logins)
+}
+
+/// Servers accept any `digest` login, so a stray blank would only show as a missing permission.
+fn warn_of_outer_blanks(place: &str, text: &str) {
+    if text != text.trim() {
+        print_to_stderr(format_args!(
+            "zk: {place}: the blank at an end is a part of the password"
+        ));
+    }
 }
 
 fn parse_algorithm(text: &str) -> std::result::Result<DigestAlgorithm, &'static str> {
@@ -79,4 +104,20 @@ fn parse_algorithm(text: &str) -> std::result::Result<DigestAlgorithm, &'static 
     let found = known.find(|(name, _)| name.eq_ignore_ascii_case(text));
     let (_, algorithm) = found.ok_or("expected SHA1, SHA-224, SHA-256, SHA-384 or SHA-512")?;
     Ok(algorithm)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_logins_may_have_a_mark_comments_and_blank_lines() {
+        let content = b"\xef\xbb\xbf# rotated: \xb2\r\n \r\n  digest:ann:#1 \r\n";
+        let login = ("digest".to_owned(), "ann:#1 ".to_owned());
+        assert_eq!(parse_logins("file", content).unwrap(), [login]);
+        for content in [&b"\nsecret"[..], b"\ndigest:ann:secret\xb2"] {
+            let error = parse_logins("file", content).unwrap_err().to_string();
+            assert!(error.starts_with("file, line 2: ") && !error.contains("secret"));
+        }
+    }
 }

@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 use zk_client::{ErrorCode, ErrorKind, OpCode, Outcome};
 use zk_proto::path::parent_of;
 
+use crate::output::{escape_json, escape_lines};
 use crate::session::CONFIG_PATH;
+use crate::shell::words::as_argument;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -120,14 +122,15 @@ impl CliError {
             Self::Client(error) => client_error_hint(error),
             Self::NodeMissing(path) => Some(format!(
                 "list the znodes that exist: zk ls {}",
-                parent_of(path)
+                as_argument(parent_of(path))
             )),
             Self::ChrootMissing(path) => Some(format!(
-                "correct the path, or create it: run zk create {path} with a --server that has \
-                 no path"
+                "correct the path, or create it: run zk create {} with a --server that has no path",
+                as_argument(path)
             )),
             Self::NotALock(path) => Some(format!(
-                "name the parent of the clients' znodes; to find it: zk tree {path}"
+                "name the parent of the clients' znodes; to find it: zk recipes {}",
+                as_argument(path)
             )),
             Self::Unreachable(_) => Some(
                 "start a server, name another one with --server, or wait for one with \
@@ -176,7 +179,7 @@ impl CliError {
     /// Prints the error and its hint to standard error.
     pub(crate) fn report(&self, json: bool) {
         if json {
-            return print_to_stderr(format_args!("{}", self.to_json()));
+            return print_json_to_stderr(&self.to_json());
         }
         print_to_stderr(format_args!("zk: {self}"));
         if let Some(hint) = self.hint() {
@@ -188,14 +191,19 @@ impl CliError {
 /// Prints a message that is not an error to standard error.
 pub(crate) fn print_notice(json: bool, what: fmt::Arguments<'_>) {
     if json {
-        print_to_stderr(format_args!("{}", json!({ "message": what.to_string() })));
+        print_json_to_stderr(&json!({ "message": what.to_string() }));
     } else {
         print_to_stderr(format_args!("zk: {what}"));
     }
 }
 
+fn print_json_to_stderr(json: &Value) {
+    print_to_stderr(format_args!("{}", escape_json(&json.to_string())));
+}
+
 /// Prints a line to standard error. Unlike `eprintln`, it does not panic if nobody reads it.
-fn print_to_stderr(line: fmt::Arguments<'_>) {
+pub(crate) fn print_to_stderr(line: fmt::Arguments<'_>) {
+    let line = escape_lines(line.to_string().as_bytes());
     let _unread = writeln!(io::stderr(), "{line}");
 }
 
@@ -272,9 +280,10 @@ fn describe_error(error: &zk_client::Error) -> String {
 
 fn client_error_hint(error: &zk_client::Error) -> Option<String> {
     let path = error.path().unwrap_or("");
+    let (path, parent) = (as_argument(path), as_argument(parent_of(path)));
     Some(match error.kind() {
-        ErrorKind::NoNode if is_create(error.op()) => format!("create {} first", parent_of(path)),
-        ErrorKind::NoNode => format!("list the znodes that exist: zk ls {}", parent_of(path)),
+        ErrorKind::NoNode if is_create(error.op()) => format!("create {parent} first"),
+        ErrorKind::NoNode => format!("list the znodes that exist: zk ls {parent}"),
         ErrorKind::NodeExists => {
             format!("read it: zk get -s {path}, or replace its data: zk set {path}")
         }
@@ -289,19 +298,33 @@ fn client_error_hint(error: &zk_client::Error) -> Option<String> {
             "authenticate as the super user, with --auth-file, --sasl-user or --tls-cert; other \
              users need the permission w in zk getAcl {CONFIG_PATH}"
         ),
+        ErrorKind::NoAuth if error.op() == OpCode::REMOVE_RECURSIVE => format!(
+            "nothing was deleted, because an ACL in this subtree or of its parent forbids it; list \
+             them: zk dump {path} and zk getAcl {parent}; log in with --auth-file or addauth"
+        ),
+        ErrorKind::NoAuth if error.op() == OpCode::GET_ACL && error.hint().is_none() => {
+            "only a user with the permission r or a, or the super user, can read this ACL; log in \
+             with --auth-file or addauth; the server's setting superDigest names the super user"
+                .to_owned()
+        }
         ErrorKind::NoAuth => {
-            format!("list who may do it: zk getAcl {path}; log in with --auth-file or addauth")
+            let advice =
+                format!("list who may do it: zk getAcl {path}; log in with --auth-file or addauth");
+            match error.hint() {
+                Some(remedy) => format!("{advice}; {remedy}"),
+                None => advice,
+            }
         }
         ErrorKind::InvalidAcl => {
             "write scheme:id:perms, such as digest:user:hash:cdrwa; the scheme auth needs --auth"
                 .to_owned()
         }
         ErrorKind::AuthFailed if error.op() == OpCode::AUTH => {
-            "check the scheme and the password in --auth or addauth".to_owned()
+            "the server refuses an unknown scheme: write a login as digest:user:password".to_owned()
         }
         ErrorKind::AuthFailed => {
-            "check the SASL login (ZK_SASL_PASSWORD, the JAAS file or kinit), or the scheme and \
-             the password in --auth"
+            "check the SASL login (ZK_SASL_PASSWORD, the JAAS file or kinit), or the other logins: \
+             the server refuses an unknown scheme, so write one as digest:user:password"
                 .to_owned()
         }
         ErrorKind::NotReadOnly => {

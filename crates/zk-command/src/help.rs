@@ -13,8 +13,8 @@ const GROUPS: [(&str, &str); 3] = [
     ),
     (
         "Recipes",
-        "lock rwlock semaphore elect holders cron barrier jobs queue counter config group \
-         discover task",
+        "recipes lock rwlock semaphore elect holders cron barrier jobs queue counter config \
+         group discover task",
     ),
     (
         "Operating",
@@ -30,8 +30,17 @@ Exit codes:
   2    the command line is wrong
   3    no server was reached, or the connection or session was lost; a write may have been applied
   zk lock and zk elect exit with the exit code of their command. Other codes: 128 plus the signal
-  that ended the command; 124 if --wait ran out; 125 if zk itself failed; 126 if the command could
-  not be run; 127 if it was not found
+  that ended the command; 123 if the lock was lost; 124 if --wait ran out; 125 if zk itself failed;
+  126 if the command could not be run, or needs --foreground; 127 if it was not found
+
+Scripts:
+  Without a command, zk runs the lines of standard input. A line that begins with # is a comment.
+  Quotes have no escapes. After a line has failed, the later ones still run, and zk exits with that
+  line's code
+
+Stored text:
+  Control characters are shown as escapes. For the exact data, use --json, or send the output of
+  zk get or zk queue take into a pipe or a file
 
 Examples:
   zk create /a hello                      create a znode

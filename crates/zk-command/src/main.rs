@@ -5,13 +5,10 @@
 
 mod acl;
 mod backup;
-mod barrier;
 mod bench;
-mod child_command;
 mod cli;
 mod client_config;
 mod credentials;
-mod cron;
 mod doctor;
 mod ensemble;
 mod error;
@@ -24,6 +21,7 @@ mod output;
 mod parse;
 mod pod;
 mod probe;
+mod recipes;
 mod restore;
 mod runtime;
 mod security;
@@ -32,7 +30,6 @@ mod shell;
 mod signals;
 mod top;
 mod verbs;
-mod with_lock;
 
 use std::net::ToSocketAddrs;
 use std::process::ExitCode;
@@ -42,16 +39,17 @@ use tokio::sync::mpsc;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 
-use crate::barrier::BarrierVerb;
 use crate::bench::{BenchArgs, BenchTarget};
 use crate::cli::{Cli, CliCommand};
 use crate::error::{CliError, Result, usage_error};
 use crate::options::GlobalOptions;
 use crate::output::{EventOutput, Printer};
+use crate::recipes::barrier::BarrierVerb;
+use crate::recipes::with_lock::{LockArgs, LockKind, RwlockMode};
+use crate::recipes::{barrier, child_command, cron, with_lock};
 use crate::runtime::{block_on, run_reporting_outages, run_until_ctrl_c};
 use crate::session::CliSession;
 use crate::verbs::Verb;
-use crate::with_lock::{LockArgs, LockKind, RwlockMode};
 
 const ONLY_IN_SHELL_MESSAGE: &str =
     "this command works only in the interactive shell: run zk without a command";
@@ -59,7 +57,12 @@ const ONLY_IN_SHELL_MESSAGE: &str =
 const EXIT_LOCK_FAILED: u8 = 125;
 
 fn main() -> ExitCode {
-    let words = parse::normalize_zkcli_options(std::env::args_os());
+    let words = Vec::from_iter(std::env::args_os());
+    if let Some(result) = child_command::supervisor::run_own_process(&words) {
+        let result = result.inspect_err(|error| error.report(false));
+        return ExitCode::from(result.unwrap_or(EXIT_LOCK_FAILED));
+    }
+    let words = parse::normalize_zkcli_options(words);
     let cli = match Cli::parse_words(&words) {
         Ok(cli) => cli,
         Err(error) if error.use_stderr() && cli::has_json_flag(&words) => {
@@ -146,7 +149,7 @@ fn run(cli: Cli) -> Result<u8> {
             run_with_lock(&options, &args.lock, LockKind::Join { members })
         }
         Some(CliCommand::Shell(_)) => usage_error(ONLY_IN_SHELL_MESSAGE),
-        None => block_on(shell::run(&options)),
+        None => block_on(shell::run(&options, cli.exit_as_zkcli)),
     }
 }
 

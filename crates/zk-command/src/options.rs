@@ -8,11 +8,12 @@ use clap::Args;
 use zk_client::__private::ConnectString;
 use zk_client::ClientConfig;
 
+use crate::acl::{AclArgument, parse_acl_argument};
 use crate::client_config::ClientProperties;
 use crate::credentials::{parse_auth, read_logins};
 use crate::error::CliError;
 use crate::local_server;
-use crate::parse::parse_duration;
+use crate::parse::parse_zkcli_duration;
 use crate::security::{Connector, SecurityOptions};
 
 /// Options of every command. Global ones can stand before or after the command. `--auth`, which can
@@ -38,7 +39,7 @@ pub(crate) struct GlobalOptions {
         long,
         global = true,
         default_value = "30s",
-        value_parser = parse_duration,
+        value_parser = parse_zkcli_duration,
         value_name = "D"
     )]
     pub(crate) timeout: Duration,
@@ -52,6 +53,16 @@ pub(crate) struct GlobalOptions {
     /// Where recipes try first to keep their markers, instead of /.zk-markers
     #[arg(long, global = true, env = "ZK_MARKER_DIRECTORY", value_name = "PATH")]
     pub(crate) marker_directory: Option<String>,
+    /// The ACL of new znodes, such as auth::cdrw,sasl:app:r. Without it, recipes copy the ACL of
+    /// their path, and other znodes are open
+    #[arg(
+        long,
+        global = true,
+        env = "ZK_DEFAULT_ACL",
+        value_parser = parse_acl_argument,
+        value_name = "ACL"
+    )]
+    pub(crate) default_acl: Option<AclArgument>,
     /// The result of [`Self::logins`]. The file may be a pipe, which zk can read only once.
     #[arg(skip)]
     pub(crate) known_logins: Arc<OnceLock<Vec<(String, String)>>>,

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 
 use crate::error::{CliError, Result};
+use crate::signals::wait_for_ctrl_c;
 
 /// Runs on a runtime of one thread.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
@@ -27,7 +28,7 @@ pub(crate) async fn run_reporting_outages<T>(
 pub(crate) async fn run_until_ctrl_c<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::select! {
         result = work => result,
-        interrupted = tokio::signal::ctrl_c() => {
+        interrupted = wait_for_ctrl_c() => {
             interrupted?;
             Err(CliError::Interrupted)
         }

@@ -57,6 +57,9 @@ impl CliSession {
         let hosts: Vec<String> = servers.hosts().iter().map(ToString::to_string).collect();
         let mut builder =
             ClientBuilder::from_config(options.client_config()?).servers(hosts.join(","));
+        if let Some(acl) = &options.default_acl {
+            builder = builder.default_acl(acl.0.clone());
+        }
         // On one thread, the tasks that print events run in the order of the session's packets.
         builder = builder.runtime(tokio::runtime::Handle::current());
         for (scheme, auth) in options.logins()? {

@@ -1,6 +1,9 @@
-//! The signals that end zk.
+//! The signals that end zk. A signal that is ignored at the start stays ignored, also for the
+//! commands that zk runs.
 
 use std::future::pending;
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
@@ -12,22 +15,16 @@ pub(crate) struct TerminationSignals {
     interrupt: SignalListener,
     terminate: SignalListener,
     hang_up: SignalListener,
-    pub(crate) ignored: IgnoredSignals,
     /// The signal that `next` has returned last.
     pub(crate) received: Option<Signal>,
 }
 
 impl TerminationSignals {
     pub(crate) fn listen() -> Result<Self> {
-        Self::listen_except(IgnoredSignals::default())
-    }
-
-    pub(crate) fn listen_except(ignored: IgnoredSignals) -> Result<Self> {
         Ok(Self {
-            interrupt: SignalListener::new(Signal::INT, ignored)?,
-            terminate: SignalListener::new(Signal::TERM, ignored)?,
-            hang_up: SignalListener::new(Signal::HUP, ignored)?,
-            ignored,
+            interrupt: SignalListener::new(Signal::INT)?,
+            terminate: SignalListener::new(Signal::TERM)?,
+            hang_up: SignalListener::new(Signal::HUP)?,
             received: None,
         })
     }
@@ -44,31 +41,18 @@ impl TerminationSignals {
     }
 }
 
-/// Signals for which zk installs no handler. Bit 0 stands for signal 1.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct IgnoredSignals(u128);
-
-impl IgnoredSignals {
-    /// The signals that this process ignores, such as SIGHUP under `nohup`. Without Linux's `/proc`
-    /// the set is empty, because `sigaction` needs unsafe code.
-    pub(crate) fn of_this_process() -> Self {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        let mask = mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
-        Self(mask.unwrap_or(0))
-    }
-
-    const fn contains(self, signal: Signal) -> bool {
-        self.0 & (1 << (signal.as_raw() - 1)) != 0
-    }
+/// Waits for ^C.
+pub(crate) async fn wait_for_ctrl_c() -> Result {
+    SignalListener::new(Signal::INT)?.recv().await;
+    Ok(())
 }
 
 /// Receives one kind of signal, unless it is ignored.
 pub(crate) struct SignalListener(Option<tokio::signal::unix::Signal>);
 
 impl SignalListener {
-    pub(crate) fn new(kind: Signal, ignored: IgnoredSignals) -> Result<Self> {
-        if ignored.contains(kind) {
+    pub(crate) fn new(kind: Signal) -> Result<Self> {
+        if *IGNORED_SIGNALS & signal_bit(kind) != 0 {
             return Ok(Self(None));
         }
         Ok(Self(Some(signal(SignalKind::from_raw(kind.as_raw()))?)))
@@ -79,6 +63,49 @@ impl SignalListener {
         match &mut self.0 {
             Some(signals) => _ = signals.recv().await,
             None => pending().await,
+        }
+    }
+}
+
+/// The signals that this process ignores, such as SIGHUP under `nohup`. `sigaction` would show
+/// them, but needs unsafe code.
+static IGNORED_SIGNALS: LazyLock<u128> =
+    LazyLock::new(|| read_ignored_signals().unwrap_or_else(probe_ignored_signals));
+
+const fn signal_bit(signal: Signal) -> u128 {
+    1 << (signal.as_raw() - 1)
+}
+
+/// Returns `None` without Linux's `/proc`.
+fn read_ignored_signals() -> Option<u128> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    u128::from_str_radix(mask?.trim(), 16).ok()
+}
+
+fn probe_ignored_signals() -> u128 {
+    let signals = [Signal::HUP, Signal::INT, Signal::TERM].into_iter();
+    let ignored = signals.filter(|&signal| survives_signal(Command::new("/bin/sh"), signal));
+    ignored.map(signal_bit).sum()
+}
+
+/// A shell inherits the ignored signals, so only such a signal does not end it.
+fn survives_signal(mut shell: Command, signal: Signal) -> bool {
+    shell.args(["-c", &format!("kill -{} $$", signal.as_raw())]);
+    shell.env_clear().stdin(Stdio::null());
+    shell.output().is_ok_and(|output| output.status.success())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shell_survives_only_a_signal_that_it_has_inherited_as_ignored() {
+        for (signal, expected) in [(Signal::HUP, true), (Signal::TERM, false)] {
+            let mut shell = Command::new("/bin/sh");
+            shell.args(["-c", r#"trap "" HUP; exec /bin/sh "$@""#, "sh"]);
+            assert_eq!(survives_signal(shell, signal), expected, "{signal:?}");
         }
     }
 }

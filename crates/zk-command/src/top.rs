@@ -5,7 +5,7 @@ use std::io::{self, Write};
 
 use futures::future::join_all;
 use serde::Serialize;
-use zk_survey::ClientLoad;
+use zk_survey::{ClientLoad, UnknownReason};
 
 use crate::ensemble::EnsembleAccess;
 use crate::error::{CliError, Result, print_notice};
@@ -35,6 +35,7 @@ pub(crate) async fn print_top(options: &GlobalOptions) -> Result {
         (address.to_string(), loads)
     });
     let (mut clients, mut has_answer) = (Vec::new(), false);
+    let mut is_withheld = false;
     for (server, loads) in join_all(asked).await {
         match loads {
             Ok(loads) => {
@@ -42,10 +43,15 @@ pub(crate) async fn print_top(options: &GlobalOptions) -> Result {
                 clients.extend(loads.into_iter().map(|load| ClientRow::new(&server, load)));
             }
             Err(reason) => {
+                is_withheld |= matches!(reason, UnknownReason::NotInWhitelist(_));
                 let hint = "only zk-server has the word load, if 4lw.commands.whitelist allows it";
                 print_notice(options.json, format_args!("{server}: {reason}; {hint}"));
             }
         }
+    }
+    if !has_answer && is_withheld {
+        let message = "no server reports its load: add load to 4lw.commands.whitelist";
+        return Err(CliError::InvalidData(message.to_owned()));
     }
     if !has_answer {
         return Err(CliError::NoServingServer);

@@ -3,41 +3,47 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 
-use zk_client::{ErrorKind, Result};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use zk_client::Result;
+use zk_inspect::{ChildList, NameFilter, ReadLimits, TreeReader};
 
 use crate::browser_sessions::UserHandle;
-use crate::count::ItemCount;
 
 /// The memory for the names of one list.
 pub(crate) const LIST_BYTES_MAX: usize = 4 << 20;
 /// The memory for one name, without its text.
 const NAME_OVERHEAD_BYTES: usize = 48;
 
-/// Some children of a znode.
-#[derive(Default)]
-pub(crate) struct ChildList {
-    /// The first matching names, in order.
-    pub(crate) names: Vec<String>,
-    /// The number of matching names after them.
-    pub(crate) omitted: usize,
-    /// The number of all children, and of all znodes below the parent.
-    pub(crate) total: usize,
-    pub(crate) below: usize,
-    /// Whether the list is empty only because the user may not read it.
-    pub(crate) is_hidden: bool,
+/// Limits the znodes that the console reads for each list of a recipe.
+const READ_LIMITS: ReadLimits = ReadLimits {
+    shown_max: 50,
+    in_flight_max: 4,
+};
+
+/// All children of a znode, from [`HostServer::list_subtrees`](crate::HostServer::list_subtrees).
+#[derive(Debug, Default)]
+pub struct DirectoryListing {
+    /// The path of the znode.
+    pub path: String,
+    /// The names of the children, in any order.
+    pub names: Vec<String>,
+    /// The number of all znodes below the znode.
+    pub below: usize,
+    /// Whether a child belongs to a session.
+    pub has_ephemeral_child: bool,
+    /// Whether the listing is empty because the user may not read the znode.
+    pub is_hidden: bool,
 }
 
-impl ChildList {
-    /// The number of matching names.
-    pub(crate) const fn len(&self) -> usize {
-        self.names.len() + self.omitted
-    }
-
-    /// The same number for the page.
-    pub(crate) const fn count(&self) -> ItemCount {
-        ItemCount {
-            seen: self.len(),
-            is_complete: !self.is_hidden,
+impl DirectoryListing {
+    /// The listing of a znode that the user may not read.
+    #[must_use]
+    pub fn hidden(path: String) -> Self {
+        Self {
+            path,
+            is_hidden: true,
+            ..Self::default()
         }
     }
 }
@@ -48,31 +54,12 @@ impl UserHandle {
         &self,
         path: &str,
         names_max: usize,
-        mut matches: impl FnMut(&str) -> bool + Send,
+        matches: impl FnMut(&str) -> bool + Send,
     ) -> Result<ChildList> {
-        let (mut list, mut names, mut bytes) = (ChildList::default(), BTreeSet::new(), 0);
-        let mut first_omitted: Option<String> = None;
-        let mut visit = |name: &str| {
-            list.total += 1;
-            if !matches(name) {
-                return;
-            }
-            if first_omitted.as_deref().is_some_and(|first| name > first) {
-                list.omitted += 1;
-                return;
-            }
-            names.insert(name.to_owned());
-            bytes += NAME_OVERHEAD_BYTES + name.len();
-            while (names.len() > names_max || (bytes > LIST_BYTES_MAX && names.len() > 1))
-                && let Some(last) = names.pop_last()
-            {
-                bytes -= NAME_OVERHEAD_BYTES + last.len();
-                list.omitted += 1;
-                first_omitted = Some(last);
-            }
-        };
+        let mut selection = NameSelection::new(names_max, matches);
+        let mut visit = |name: &str| selection.visit(name);
         // These requests need the same permission as `getChildren`.
-        list.below = loop {
+        let below = loop {
             let stat = self.exists(path).submit();
             let below = self.all_children_number(path).await?;
             if let Some(stat) = stat.await?
@@ -85,20 +72,104 @@ impl UserHandle {
                 break below;
             }
         };
-        self.listed_bytes.fetch_add(bytes, Relaxed);
-        list.names.extend(names);
-        Ok(list)
+        Ok(selection.finish(self, below))
+    }
+
+    /// Like [`list`](Self::list), for a znode that the server has listed already.
+    pub(crate) fn select(
+        &self,
+        listing: &DirectoryListing,
+        names_max: usize,
+        matches: impl FnMut(&str) -> bool,
+    ) -> ChildList {
+        let mut selection = NameSelection::new(names_max, matches);
+        for name in &listing.names {
+            selection.visit(name);
+        }
+        ChildList {
+            is_hidden: listing.is_hidden,
+            is_without_ephemerals: !listing.has_ephemeral_child,
+            ..selection.finish(self, listing.below)
+        }
     }
 }
 
-/// Returns an empty list if the znode does not exist or the user may not read it.
-pub(crate) fn or_empty(list: Result<ChildList>) -> Result<ChildList> {
-    list.or_else(|error| match error.kind() {
-        ErrorKind::NoNode => Ok(ChildList::default()),
-        ErrorKind::NoAuth => Ok(ChildList {
-            is_hidden: true,
+impl TreeReader for UserHandle {
+    fn list_children<'a>(
+        &'a self,
+        path: &'a str,
+        names_max: usize,
+        matches: &'a NameFilter<'a>,
+    ) -> BoxFuture<'a, Result<ChildList>> {
+        self.list(path, names_max, matches).boxed()
+    }
+
+    fn limits(&self) -> ReadLimits {
+        READ_LIMITS
+    }
+}
+
+/// Keeps the first matching names of a directory.
+struct NameSelection<M> {
+    names_max: usize,
+    matches: M,
+    names: BTreeSet<String>,
+    bytes: usize,
+    first_omitted: Option<String>,
+    omitted: usize,
+    total: usize,
+}
+
+impl<M: FnMut(&str) -> bool> NameSelection<M> {
+    const fn new(names_max: usize, matches: M) -> Self {
+        Self {
+            names_max,
+            matches,
+            names: BTreeSet::new(),
+            bytes: 0,
+            first_omitted: None,
+            omitted: 0,
+            total: 0,
+        }
+    }
+
+    fn visit(&mut self, name: &str) {
+        self.total += 1;
+        if !(self.matches)(name) {
+            return;
+        }
+        if self
+            .first_omitted
+            .as_deref()
+            .is_some_and(|first| name > first)
+        {
+            self.omitted += 1;
+            return;
+        }
+        self.names.insert(name.to_owned());
+        self.bytes += NAME_OVERHEAD_BYTES + name.len();
+        while self.is_overfull()
+            && let Some(last) = self.names.pop_last()
+        {
+            self.bytes -= NAME_OVERHEAD_BYTES + last.len();
+            self.omitted += 1;
+            self.first_omitted = Some(last);
+        }
+    }
+
+    fn is_overfull(&self) -> bool {
+        self.names.len() > self.names_max || (self.bytes > LIST_BYTES_MAX && self.names.len() > 1)
+    }
+
+    /// Returns the list, and counts its memory for the request.
+    fn finish(self, zk: &UserHandle, below: usize) -> ChildList {
+        zk.listed_bytes.fetch_add(self.bytes, Relaxed);
+        ChildList {
+            names: self.names.into_iter().collect(),
+            omitted: self.omitted,
+            total: self.total,
+            below,
             ..ChildList::default()
-        }),
-        _ => Err(error),
-    })
+        }
+    }
 }

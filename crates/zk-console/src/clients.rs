@@ -28,8 +28,8 @@ use zk_survey::{
 
 use crate::ConsoleState;
 use crate::browser_sessions::UserHandle;
-use crate::count::ItemCount;
 use crate::members::{EnsembleMonitor, MemberEndpoint};
+use zk_inspect::ItemCount;
 
 /// The number of sessions in one answer, and the number of paths that are shown for one session.
 const ENTRIES_SHOWN_MAX: usize = 200;

@@ -1,27 +1,25 @@
 //! Retries and deletes jobs, and pauses job queues, with the rights of the user.
 //!
-//! `JobQueue::retry` and `JobQueue::purge` keep all names of a directory in memory, and a purge can
+//! `JobQueue::retry_all` and `JobQueue::purge` keep all names of a directory in memory, and can
 //! outlast the time of a request. So the console finds the names, and the recipes change the jobs.
 
 use axum::Json;
 use axum::http::StatusCode;
-use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use zk_client::ErrorKind;
-use zk_client::ops::{Child, ChildPage};
+use zk_client::ops::Child;
+use zk_inspect::has_job_queue;
 use zk_proto::Zxid;
 use zk_proto::path::join;
 use zk_recipes::__private::{
-    JobAction, JobDirectory, change_listed_jobs, change_named_job, id_of_timed_job, parse_job_time,
+    JobAction, JobDirectory, JobOutcome, JobOutcomes, change_jobs_by_id, change_listed_jobs,
 };
 use zk_recipes::job_queue::JobState;
 use zk_recipes::{JobId, JobQueue};
 
-use crate::acl::read_acl_to_copy;
 use crate::browser_sessions::UserHandle;
 use crate::error::{ApiError, Result};
-use crate::recipes::READS_IN_FLIGHT_MAX;
 
 /// The number of jobs that one request changes. A chunk also ends at 1 MiB of data.
 const JOBS_PER_CHUNK_MAX: u32 = 500;
@@ -50,30 +48,38 @@ pub(crate) struct ChangeJobRequest {
     id: String,
 }
 
-/// Retries or deletes the delayed or dead job with an id.
+/// Retries or deletes the job with an id.
 pub(crate) async fn change_job(
     zk: UserHandle,
     Json(ChangeJobRequest { path, action, id }): Json<ChangeJobRequest>,
 ) -> Result<Json<Value>> {
     let id: JobId = id.parse()?;
-    let action = JobAction::from(action);
     let queue = open_existing_queue(&zk, &path).await?;
-    let has_id = |name: &str| parse_job_time(name).is_some() && id_of_timed_job(name) == id;
-    for directory in [JobDirectory::Delayed, JobDirectory::Dead] {
-        let parent = join(&path, directory.name());
-        let mut names = match zk.list(&parent, 1, has_id).await {
-            Err(error) if error.kind() == ErrorKind::NoNode => continue,
-            children => children?.names,
-        };
-        check_acls(&zk, action, &parent, &names).await?;
-        let Some(name) = names.pop() else { continue };
-        let is_changed = change_named_job(&queue, action, directory, name).await?;
-        if is_changed {
-            return Ok(Json(Value::Null));
-        }
-    }
-    let text = format!("No delayed or dead job has the id {id}. It may be ready, running or done.");
-    Err(ApiError(StatusCode::NOT_FOUND, text))
+    let mut outcomes = JobOutcomes::default();
+    change_jobs_by_id(&queue, action.into(), &[id], &mut outcomes).await?;
+    let (status, text) = match (outcomes.by_id.remove(&id), action) {
+        (Some(JobOutcome::Changed), _) => return Ok(Json(Value::Null)),
+        (Some(JobOutcome::Refused(error)), _) => (StatusCode::FORBIDDEN, error.to_string()),
+        (Some(JobOutcome::Claimed), _) => (
+            StatusCode::CONFLICT,
+            format!("A worker has claimed the job {id}, or has begun it."),
+        ),
+        (None, _) if outcomes.has_hidden_ids => (
+            StatusCode::NOT_FOUND,
+            format!(
+                "No waiting job that you may read has the id {id}. Log in to search the others."
+            ),
+        ),
+        (None, ActionName::Retry) => (
+            StatusCode::NOT_FOUND,
+            format!("No delayed or dead job has the id {id}. It may be ready, running or done."),
+        ),
+        (None, ActionName::Delete) => (
+            StatusCode::NOT_FOUND,
+            format!("No waiting job has the id {id}. It may be done."),
+        ),
+    };
+    Err(ApiError(status, text))
 }
 
 #[derive(Clone, Copy, Deserialize)]
@@ -98,7 +104,8 @@ pub(crate) struct ChangeJobsRequest {
 /// the request until the answer has no cursor.
 ///
 /// Only the jobs that were in the state at the first request change. So the requests end even if
-/// retried jobs fail again, and a purge leaves the jobs that arrive after its confirmation.
+/// retried jobs fail again, and a purge leaves the jobs that arrive after its confirmation. The
+/// answer also counts the jobs that stay because of their ACLs.
 pub(crate) async fn change_jobs(
     zk: UserHandle,
     Json(request): Json<ChangeJobsRequest>,
@@ -116,11 +123,17 @@ pub(crate) async fn change_jobs(
         .transpose()?;
     let queue = open_existing_queue(&zk, &request.path).await?;
     let parent = join(&request.path, directory.name());
-    let (names, next) = list_chunk(&zk, &parent, cursor).await?;
-    check_acls(&zk, action, &parent, &names).await?;
-    let changed = change_listed_jobs(&queue, action, state, names).await?;
-    let cursor = next.as_ref().map(JobCursor::to_text);
-    Ok(Json(json!({ "changed": changed, "cursor": cursor })))
+    let mut chunk = list_chunk(&zk, &parent, directory, cursor).await?;
+    let progress = change_listed_jobs(&queue, action, state, chunk.names).await?;
+    for error in progress.refusals {
+        chunk.refusals.add(|| error.to_string());
+    }
+    Ok(Json(json!({
+        "changed": progress.changed,
+        "refused": chunk.refusals.count,
+        "first_refusal": chunk.refusals.first,
+        "cursor": chunk.next.as_ref().map(JobCursor::to_text),
+    })))
 }
 
 #[derive(Deserialize)]
@@ -143,81 +156,80 @@ pub(crate) async fn set_paused(
     Ok(Json(Value::Null))
 }
 
-/// Fails if there is no job queue, because a pause would create its path.
 async fn open_existing_queue(zk: &UserHandle, path: &str) -> Result<JobQueue<Value>> {
-    zk.sync(path).await?;
-    match zk.exists(join(path, JobDirectory::Ready.name())).await? {
-        Some(_) => Ok(JobQueue::new(&**zk, path)),
-        None => {
+    match has_job_queue(zk, path).await? {
+        true => Ok(JobQueue::new(&**zk, path)),
+        false => {
             let text = format!("There is no job queue at {path}. Load the page again.");
             Err(ApiError(StatusCode::NOT_FOUND, text))
         }
     }
 }
 
-/// Refuses a retry that would leave out the hidden users of a job's ACL. They may be the workers.
-async fn check_acls(
-    zk: &UserHandle,
-    action: JobAction,
-    parent: &str,
-    names: &[String],
-) -> Result<()> {
-    if action == JobAction::Delete {
-        return Ok(());
-    }
-    let check = async |name: &str| match read_acl_to_copy(zk, &join(parent, name)).await {
-        // The job has moved, so the retry leaves it out.
-        Ok(_) | Err(ApiError(StatusCode::NOT_FOUND, _)) => Ok(()),
-        Err(error) => Err(error),
-    };
-    let checks = Vec::from_iter(names.iter().map(|name| check(name).boxed()));
-    let checks = stream::iter(checks).buffered(READS_IN_FLIGHT_MAX).boxed();
-    checks.try_collect().await
+/// The jobs of one request.
+#[derive(Default)]
+struct JobChunk {
+    names: Vec<String>,
+    refusals: Refusals,
+    /// `None` if the end is reached.
+    next: Option<JobCursor>,
 }
 
-/// Lists the jobs after the cursor. Also returns the next cursor, unless the end is reached.
+/// The jobs that stay because the user lacks a right on them.
+#[derive(Default, Clone)]
+struct Refusals {
+    count: usize,
+    /// The reason for the first one.
+    first: Option<String>,
+}
+
+impl Refusals {
+    fn add(&mut self, reason: impl FnOnce() -> String) {
+        self.count += 1;
+        self.first.get_or_insert_with(reason);
+    }
+}
+
+/// Lists the jobs after the cursor. A job that the user may not read has no czxid, so the chunk
+/// ends with the last readable child, and the next chunk counts the jobs behind that.
 async fn list_chunk(
     zk: &UserHandle,
     parent: &str,
-    mut cursor: Option<JobCursor>,
-) -> Result<(Vec<String>, Option<JobCursor>)> {
-    let Some(page) = read_page(zk, parent, cursor.as_ref()).await? else {
-        return Ok((Vec::new(), None));
-    };
-    let end = cursor.take().map_or(page.stat.pzxid, |cursor| cursor.end);
-    let mut names = Vec::new();
-    for Child { name, node, .. } in page.children {
-        let Some(node) = node else {
-            let path = join(parent, &name);
-            let text = format!("You may not read {path}. Log in as a user who may read the jobs.");
-            return Err(ApiError(StatusCode::FORBIDDEN, text));
-        };
-        let czxid = node.stat.czxid;
-        if czxid > end {
-            return Ok((names, None));
-        }
-        names.push(name.clone());
-        cursor = Some(JobCursor { end, czxid, name });
-    }
-    Ok((names, cursor))
-}
-
-/// Reads the next page that has children.
-async fn read_page(
-    zk: &UserHandle,
-    parent: &str,
-    cursor: Option<&JobCursor>,
-) -> Result<Option<ChildPage>> {
-    let after = cursor.map(|cursor| (cursor.czxid, &*cursor.name));
+    directory: JobDirectory,
+    cursor: Option<JobCursor>,
+) -> Result<JobChunk> {
+    let after = cursor.as_ref().map(|cursor| (cursor.czxid, &*cursor.name));
     let pages = zk.child_pages(parent).with_data().range(after, None);
     let mut pages = pages.max_count(JOBS_PER_CHUNK_MAX);
-    loop {
-        match pages.try_next().await {
-            Ok(Some(page)) if page.children.is_empty() => {}
-            Err(error) if error.kind() == ErrorKind::NoNode => return Ok(None),
-            page => return Ok(page?),
+    let mut first_end = cursor.map(|cursor| cursor.end);
+    let (mut chunk, mut refusals) = (JobChunk::default(), Refusals::default());
+    while chunk.next.is_none() {
+        let page = match pages.try_next().await {
+            Err(error) if error.kind() == ErrorKind::NoNode => None,
+            page => page?,
+        };
+        let Some(page) = page else {
+            return Ok(JobChunk { refusals, ..chunk });
+        };
+        let end = *first_end.get_or_insert(page.stat.pzxid);
+        for Child { name, node, .. } in page.children {
+            let Some(node) = node else {
+                if directory.is_job_name(&name) {
+                    refusals.add(|| format!("You may not read {}.", join(parent, &name)));
+                }
+                continue;
+            };
+            chunk.refusals.clone_from(&refusals);
+            let czxid = node.stat.czxid;
+            if czxid > end {
+                chunk.next = None;
+                return Ok(chunk);
+            }
+            chunk.names.push(name.clone());
+            chunk.next = Some(JobCursor { end, czxid, name });
         }
     }
+    Ok(chunk)
 }
 
 /// Where the next chunk begins. It travels as text, because JavaScript would round a zxid.

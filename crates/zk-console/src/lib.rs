@@ -19,10 +19,8 @@ mod acl;
 mod browser_sessions;
 mod children;
 mod clients;
-mod count;
 mod error;
 mod job_actions;
-mod job_queues;
 mod members;
 mod page;
 mod quotas;
@@ -44,9 +42,10 @@ use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 pub use zk_client::Transport;
 use zk_proto::quorum::EnsembleConfig;
-use zk_proto::{ServerId, Stat};
+use zk_proto::{ServerId, SessionId, Stat};
 
 use crate::browser_sessions::BrowserSessions;
+pub use crate::children::DirectoryListing;
 use crate::members::EnsembleMonitor;
 
 /// The ZooKeeper server whose process runs the console.
@@ -80,6 +79,15 @@ pub trait HostServer: fmt::Debug + Send + Sync + 'static {
         checked: Stat,
         visit: &'a mut (dyn FnMut(&str) + Send),
     ) -> BoxFuture<'a, bool>;
+
+    /// Lists these znodes and their descendants with the rights of a session, in the order of a
+    /// walk. It omits the znodes below a hidden one, and the children of a directory that has only
+    /// leaves. The result has a limited size, so it can end at any znode, even before the first.
+    fn list_subtrees(
+        &self,
+        session: SessionId,
+        tops: Vec<String>,
+    ) -> BoxFuture<'_, Vec<DirectoryListing>>;
 
     /// Returns the server's own id and the members of its ensemble, even while there is no leader.
     /// Returns `None` if the server is not a member of an ensemble.

@@ -5,17 +5,20 @@ use std::cmp::Reverse;
 use axum::Json;
 use axum::extract::Query;
 use axum::http::StatusCode;
-use futures::{StreamExt, stream};
+use futures::StreamExt;
+use futures::future::try_join;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use zk_client::{ErrorKind, Handle, Parents};
-use zk_proto::path::{join, split};
-use zk_proto::quota::{
-    INITIAL_STATS_TEXT, LIMITS_NODE_NAME, QUOTA_PATH, QuotaValues, STATS_NODE_NAME, UNLIMITED,
+use zk_client::__private::pipeline;
+use zk_client::{ErrorKind, Handle};
+use zk_inspect::ItemCount;
+use zk_inspect::quota::{
+    QuotaRefusal, delete_quota, find_refusal, read_enforcement, read_quota, write_limits,
 };
+use zk_proto::path::join;
+use zk_proto::quota::{LIMITS_NODE_NAME, QUOTA_PATH, QuotaValues, UNLIMITED};
 
 use crate::browser_sessions::UserHandle;
-use crate::count::ItemCount;
 use crate::error::{ApiError, Result};
 use crate::tree::PathQuery;
 use crate::walk::{ChunkedWalk, NODES_PER_CHUNK_MAX};
@@ -24,7 +27,6 @@ use crate::walk::{ChunkedWalk, NODES_PER_CHUNK_MAX};
 /// that are shown.
 const SUBTREES_COUNTED_MAX: usize = 10_000;
 const SUBTREES_SHOWN_MAX: usize = 50;
-const IN_FLIGHT_MAX: usize = 64;
 
 /// Lists the quotas. If the quotas have more than [`NODES_PER_CHUNK_MAX`] directories, this lists
 /// only the first ones.
@@ -32,23 +34,15 @@ pub(crate) async fn list(zk: UserHandle) -> Result<Json<Value>> {
     let mut walk = ChunkedWalk::new(&zk, QUOTA_PATH, None);
     let mut quotas = Vec::new();
     while let Some((directory, limits)) = walk.next(1, |name| name == LIMITS_NODE_NAME).await? {
-        if !limits.names.is_empty() {
-            let path = directory
-                .strip_prefix(QUOTA_PATH)
-                .filter(|path| !path.is_empty());
-            let Some(limits) = zk
-                .get(join(&directory, LIMITS_NODE_NAME))
-                .optional()
-                .await?
-            else {
-                continue;
-            };
-            let stats = zk.get(join(&directory, STATS_NODE_NAME)).optional().await?;
-            let usage = stats.map(|stats| QuotaValues::parse(&stats.data).usage_entries());
+        if !limits.names.is_empty()
+            && let Some(path) = directory.strip_prefix(QUOTA_PATH)
+            && let Some(quota) = read_quota(&zk, path).await?
+        {
+            let usage = quota.usage.map(|usage| usage.values.usage_entries());
             quotas.push(json!({
-                "path": path.unwrap_or("/"),
-                "limits": QuotaValues::parse(&limits.data).limit_entries(),
-                "version": limits.stat.version,
+                "path": if path.is_empty() { "/" } else { path },
+                "limits": quota.limits.values.limit_entries(),
+                "version": quota.version,
                 "used": usage.unwrap_or_default(),
             }));
         }
@@ -87,7 +81,6 @@ pub(crate) async fn set(
     Json(change): Json<SetQuotaRequest>,
 ) -> Result<Json<Value>> {
     let path = change.path;
-    let quota = format!("{QUOTA_PATH}{path}");
     let to_limit =
         |limit: Option<u64>| limit.map_or(UNLIMITED, |limit| limit.try_into().unwrap_or(i64::MAX));
     let limits = QuotaValues {
@@ -98,14 +91,15 @@ pub(crate) async fn set(
     };
     let is_unlimited = limits == QuotaValues::default();
     let changed = match change.version {
-        Some(version) if is_unlimited => delete(&zk, &quota, version).await,
+        Some(version) if is_unlimited => delete_quota(&zk, &path, version).await,
         None if is_unlimited => {
             let text = "A new quota has at least one limit.".to_owned();
             return Err(ApiError(StatusCode::BAD_REQUEST, text));
         }
         version => {
-            check_quota_path(&zk, &path, &quota).await?;
-            write_limits(&zk, &quota, limits, version).await
+            check_quota_path(&zk, &path).await?;
+            check_enforcement(&zk, &path, limits).await?;
+            write_limits(&zk, &path, limits, version).await
         }
     };
     match changed {
@@ -125,83 +119,36 @@ pub(crate) async fn set(
 }
 
 /// Rejects a path at which servers would not apply a quota.
-async fn check_quota_path(zk: &UserHandle, path: &str, quota: &str) -> Result<()> {
-    let is_quota = path == QUOTA_PATH || path.starts_with(&format!("{QUOTA_PATH}/"));
-    if path == "/" || is_quota || zk.exists(path).await?.is_none() {
-        let text = format!(
-            "{path:?} cannot have a quota. Enter the path of a znode that exists, is not the \
-             root, and is not below {QUOTA_PATH}."
-        );
-        return Err(ApiError(StatusCode::BAD_REQUEST, text));
-    }
-    if let Some(other) = find_nested_quota(zk, quota).await? {
-        let text = format!("{other} has a quota. Only one quota can apply to a znode.");
-        return Err(ApiError(StatusCode::CONFLICT, text));
+async fn check_quota_path(zk: &Handle, path: &str) -> Result<()> {
+    let other = match find_refusal(zk, path).await? {
+        None => return Ok(()),
+        Some(QuotaRefusal::Root | QuotaRefusal::InsideQuotas | QuotaRefusal::Missing) => {
+            let text = format!(
+                "{path:?} cannot have a quota. Enter the path of a znode that exists, is not the \
+                 root, and is not below {QUOTA_PATH}."
+            );
+            return Err(ApiError(StatusCode::BAD_REQUEST, text));
+        }
+        Some(QuotaRefusal::QuotaAbove(other) | QuotaRefusal::QuotaBelow(other)) => other,
+        Some(QuotaRefusal::ManyQuotasBelow) => format!("A znode below {path}"),
+    };
+    let text = format!("{other} has a quota. Only one quota can apply to a znode.");
+    Err(ApiError(StatusCode::CONFLICT, text))
+}
+
+/// Rejects a new hard limit if the server would not enforce it.
+async fn check_enforcement(zk: &Handle, path: &str, limits: QuotaValues) -> Result<()> {
+    let (stored, is_enforced) = try_join(read_quota(zk, path), read_enforcement(zk)).await?;
+    let stored = stored.map_or_else(QuotaValues::default, |quota| quota.limits.values);
+    let is_new = |limit, stored| limit != UNLIMITED && limit != stored;
+    let has_new_limit = is_new(limits.count_hard, stored.count_hard)
+        || is_new(limits.bytes_hard, stored.bytes_hard);
+    if has_new_limit && is_enforced != Some(true) {
+        let text = "This server would refuse no write above the limit. First set enforceQuota=true \
+            on all servers, in a rolling restart.";
+        return Err(ApiError(StatusCode::CONFLICT, text.to_owned()));
     }
     Ok(())
-}
-
-/// Writes the limits. Without a version, the quota must not exist yet.
-async fn write_limits(
-    zk: &Handle,
-    quota: &str,
-    limits: QuotaValues,
-    version: Option<i32>,
-) -> zk_client::Result<()> {
-    let text = limits.to_string();
-    let limits = join(quota, LIMITS_NODE_NAME);
-    match version {
-        Some(version) => _ = zk.set(limits, text).version(version).await?,
-        None => _ = zk.create(limits, text).parents(Parents::Persistent).await?,
-    }
-    // The server keeps the usage in this znode from now on.
-    match zk
-        .create(join(quota, STATS_NODE_NAME), INITIAL_STATS_TEXT)
-        .await
-    {
-        Err(error) if error.kind() != ErrorKind::NodeExists => Err(error),
-        _ => Ok(()),
-    }
-}
-
-/// Deletes a quota, and the directories above it that become empty.
-async fn delete(zk: &Handle, quota: &str, version: i32) -> zk_client::Result<()> {
-    let limits = zk.delete(join(quota, LIMITS_NODE_NAME)).version(version);
-    limits.optional().await?;
-    zk.delete(join(quota, STATS_NODE_NAME)).optional().await?;
-    let mut emptied = quota;
-    while emptied.len() > QUOTA_PATH.len()
-        && let Some((above, _)) = split(emptied)
-    {
-        match zk.delete(emptied).optional().await {
-            Err(error) if error.kind() == ErrorKind::NotEmpty => break,
-            deleted => _ = deleted?,
-        }
-        emptied = above;
-    }
-    Ok(())
-}
-
-/// Finds a quota above or among the first znodes below this one. The servers would use only the
-/// quota that is nearest to a znode.
-async fn find_nested_quota(zk: &UserHandle, quota: &str) -> Result<Option<String>> {
-    let shown = |path: &str| path.strip_prefix(QUOTA_PATH).map(ToOwned::to_owned);
-    let mut below = quota;
-    while let Some((above, _)) = split(below)
-        && above.len() > QUOTA_PATH.len()
-    {
-        if zk.exists(join(above, LIMITS_NODE_NAME)).await?.is_some() {
-            return Ok(shown(above));
-        }
-        below = above;
-    }
-    let mut walk = ChunkedWalk::new(zk, quota, None);
-    while let Some((directory, limits)) = walk.next(1, |name| name == LIMITS_NODE_NAME).await? {
-        if directory != quota && !limits.names.is_empty() {
-            return Ok(shown(&directory));
-        }
-    }
-    Ok(None)
 }
 
 /// Counts the znodes below each child and returns the largest subtrees.
@@ -217,7 +164,7 @@ pub(crate) async fn largest_subtrees(
         // If the znode is deleted, or if the user may not read it, it has no count.
         async move { Some((below.await.ok()?, name)) }
     });
-    let counts = stream::iter(counts).buffer_unordered(IN_FLIGHT_MAX);
+    let counts = pipeline(counts);
     let mut counts: Vec<_> = counts.filter_map(std::future::ready).collect().await;
     let counted = counts.len();
     counts.sort_unstable_by_key(|(below, name)| (Reverse(*below), name.clone()));

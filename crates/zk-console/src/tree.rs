@@ -164,7 +164,7 @@ pub(crate) async fn search(
     {
         seen += list.total;
         if !list.names.is_empty() {
-            found.push(json!({ "path": path, "names": list.names, "count": list.len() }));
+            found.push(json!({ "path": path, "names": list.names, "count": list.count().seen }));
         }
     }
     Ok(Json(

@@ -2,18 +2,26 @@
 //!
 //! The server keeps no state between two chunks. Each chunk begins at a cursor, which is the
 //! last visited path. So a walk ends when the page sends no more requests.
+//!
+//! Within a chunk, the server lists the next small directories together. The walk lists the others
+//! one by one: the top, the ancestors of the cursor, and large directories.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use zk_client::Result;
+use zk_inspect::{ChildList, or_empty};
 use zk_proto::path::{join, split};
 
 use crate::browser_sessions::UserHandle;
-use crate::children::{ChildList, LIST_BYTES_MAX, or_empty};
+use crate::children::{DirectoryListing, LIST_BYTES_MAX};
 
 /// The number of znodes that one chunk visits. It also ends when its names and paths have
 /// [`LIST_BYTES_MAX`].
 pub(crate) const NODES_PER_CHUNK_MAX: usize = 1000;
+
+/// The length of the paths of the siblings that the walk passes to the server together.
+const SIBLING_PATH_BYTES_MAX: usize = 16 << 10;
 
 /// The znodes of the ensemble itself. A walk from the root leaves them out.
 const SYSTEM_NAME: &str = "zookeeper";
@@ -28,6 +36,8 @@ pub(crate) struct ChunkedWalk<'a> {
     has_subtrees: bool,
     /// The next siblings of the cursor and of its nearest ancestors, the next name last.
     levels: Vec<ChildList>,
+    /// The next znodes by their paths, as far as the server has listed them.
+    listed_ahead: BTreeMap<String, DirectoryListing>,
     visited_count: usize,
     is_over: bool,
     /// Whether this chunk has skipped a subtree that the user may not read.
@@ -43,6 +53,7 @@ impl<'a> ChunkedWalk<'a> {
             cursor,
             has_subtrees: true,
             levels: Vec::new(),
+            listed_ahead: BTreeMap::new(),
             visited_count: 0,
             is_over: false,
             has_hidden: false,
@@ -64,7 +75,10 @@ impl<'a> ChunkedWalk<'a> {
             };
             self.visited_count += 1;
             bytes.fetch_add(path.len(), Relaxed);
-            let children = or_empty(self.zk.list(&path, names_max, &matches).await)?;
+            if !self.listed_ahead.contains_key(&path) {
+                self.list_ahead(&path).await;
+            }
+            let children = self.list(&path, names_max, &matches).await?;
             self.has_hidden |= children.is_hidden;
             self.has_subtrees = children.below > children.total;
             self.cursor = Some(path.clone());
@@ -105,15 +119,44 @@ impl<'a> ChunkedWalk<'a> {
 
     async fn read_level(&self, parent: &str, after: &str) -> Result<ChildList> {
         let is_unvisited = |name: &str| name > after && (parent, name) != ("/", SYSTEM_NAME);
-        let mut level = or_empty(
-            self.zk
-                .list(parent, NODES_PER_CHUNK_MAX, is_unvisited)
-                .await,
-        )?;
+        let mut level = self.list(parent, NODES_PER_CHUNK_MAX, is_unvisited).await?;
         level.names.reverse();
         // If all children are leaves, there may be a million of them. The walk does not visit them.
         Ok(Some(level)
             .filter(|level| level.below > level.total)
             .unwrap_or_default())
+    }
+
+    /// Lets the server list the subtrees of the next znode and of its later siblings.
+    async fn list_ahead(&mut self, next: &str) {
+        let (Some(siblings), Some((parent, _))) = (self.levels.last(), split(next)) else {
+            return;
+        };
+        let mut paths = vec![next.to_owned()];
+        let mut bytes = 0;
+        for name in siblings.names.iter().rev() {
+            bytes += parent.len() + name.len();
+            if bytes > SIBLING_PATH_BYTES_MAX {
+                break;
+            }
+            paths.push(join(parent, name));
+        }
+        let session = self.zk.session().id();
+        let listings = self.zk.server.list_subtrees(session, paths).await;
+        let by_path = |listing: DirectoryListing| (listing.path.clone(), listing);
+        self.listed_ahead = listings.into_iter().map(by_path).collect();
+    }
+
+    /// Returns an empty list if the znode does not exist or the user may not read it.
+    async fn list(
+        &self,
+        path: &str,
+        names_max: usize,
+        matches: impl FnMut(&str) -> bool + Send,
+    ) -> Result<ChildList> {
+        match self.listed_ahead.get(path) {
+            Some(listing) => Ok(self.zk.select(listing, names_max, matches)),
+            None => or_empty(self.zk.list(path, names_max, matches).await),
+        }
     }
 }

@@ -19,11 +19,12 @@ use tokio::net::TcpStream;
 use tower::ServiceExt;
 use zk_client::{Acl, Client, Handle, Id, Perms, Stat};
 use zk_proto::quorum::EnsembleConfig;
-use zk_proto::{ErrorCode, OpCode, ServerId};
+use zk_proto::{ErrorCode, OpCode, ServerId, SessionId};
+use zk_recipes::config::ConfigOptions;
 use zk_recipes::job_queue::{JobQueueOptions, JobRecord, JobState};
 use zk_recipes::{
-    ConfigStore, CronJob, Group, Job, JobError, JobQueue, LeaderLatch, Mutex, Queue, Schedule,
-    Semaphore,
+    Config, ConfigStore, CronJob, Group, Job, JobError, JobQueue, LeaderLatch, Mutex, Queue,
+    Schedule, Semaphore,
 };
 use zk_server::config::FourLetterWords;
 use zk_testkit::{Direction, FaultProxy, TestServer};
@@ -70,6 +71,15 @@ impl zk_console::HostServer for StandaloneHost {
             true
         }
         .boxed()
+    }
+
+    /// Only the real host can query the core. `zk-server/tests/console_walk.rs` tests that.
+    fn list_subtrees(
+        &self,
+        _: SessionId,
+        _: Vec<String>,
+    ) -> BoxFuture<'_, Vec<zk_console::DirectoryListing>> {
+        async { Vec::new() }.boxed()
     }
 
     fn ensemble(&self) -> BoxFuture<'_, Option<(ServerId, EnsembleConfig)>> {
@@ -158,6 +168,7 @@ async fn start_server() -> TestServer {
 async fn start_server_with_whitelist(words: &str) -> TestServer {
     let server = TestServer::start_with(|config| {
         config.client_port.four_letter_words = FourLetterWords::parse(words);
+        config.core.enforce_quota = true;
     });
     server.await.unwrap()
 }
@@ -390,10 +401,11 @@ async fn recipes_are_found_with_their_state() {
     Queue::new(&zk, "/app/jobs").put("resize").await.unwrap();
     let member = Group::new(&zk, "/app/members").join("host-1", "up");
     member.ready().await.unwrap();
-    ConfigStore::new(&zk, "/app/config")
-        .publish(&json!({ "rate": 1 }))
-        .await
-        .unwrap();
+    let options = ConfigOptions::default().report_as("web-1");
+    let _instance = Config::<Value>::with_options(&zk, "/app/config", options);
+    let store = ConfigStore::new(&zk, "/app/config");
+    store.publish(&json!({ "rate": 1 })).await.unwrap();
+    store.wait_for_instances(Duration::MAX).await.unwrap();
     zk.create("/app/plain", "").await.unwrap();
     zk.create("/app/plain/child", "").await.unwrap();
 
@@ -421,7 +433,10 @@ async fn recipes_are_found_with_their_state() {
         session
     );
     assert_eq!(browser.get("recipe?path=/app/jobs").await["length"], 1);
-    assert_eq!(browser.get("recipe?path=/app/config").await["kept"], 1);
+    let config = browser.get("recipe?path=/app/config").await;
+    assert_eq!(config["kept"], 1);
+    assert_eq!(config["instances"][0]["name"], "web-1");
+    assert_eq!(config["instances"][0]["revision"]["number"], 0);
     assert_eq!(browser.get("recipe?path=/app/plain").await, Value::Null);
 
     let sessions = browser.get("clients?text=").await;
@@ -760,6 +775,27 @@ async fn a_quota_is_set_changed_and_deleted() {
 }
 
 #[tokio::test]
+async fn a_new_hard_limit_needs_a_server_that_enforces_it() {
+    let server = TestServer::start().await.unwrap();
+    let address = server.address();
+    let (zk, mut browser) = open_console(server, address).await;
+    zk.create("/a", "").await.unwrap();
+    let set = json!({ "path": "/a", "countHardLimit": 20 });
+    let (status, answer) = browser.post("set_quota", set).await;
+    assert_eq!(status, StatusCode::CONFLICT, "{answer}");
+    assert!(answer.to_string().contains("enforceQuota=true"), "{answer}");
+    assert_eq!(browser.get("quotas").await["quotas"], json!([]));
+
+    // Another tool has set the hard limit, and the user changes only the soft one.
+    zk.ensure("/zookeeper/quota/a").await.unwrap();
+    let limits = "count=-1,bytes=-1=;byteHardLimit=-1;countHardLimit=20";
+    let path = "/zookeeper/quota/a/zookeeper_limits";
+    zk.create(path, limits).await.unwrap();
+    let set = json!({ "path": "/a", "count": 10, "countHardLimit": 20, "version": 0 });
+    assert_eq!(browser.post("set_quota", set).await.0, StatusCode::OK);
+}
+
+#[tokio::test]
 async fn a_quota_changes_only_for_a_user_who_has_seen_it() {
     let (zk, mut browser) = start_console().await;
     zk.create("/a", "").await.unwrap();
@@ -918,8 +954,56 @@ async fn a_dead_letter_stays_if_its_retry_would_take_rights_from_the_workers() {
     assert_eq!(status, StatusCode::FORBIDDEN, "{answer}");
     let retry_all = json!({ "path": "/jobs", "action": "retry", "state": "dead" });
     let (status, answer) = browser.post("change_jobs", retry_all).await;
-    assert_eq!(status, StatusCode::FORBIDDEN, "{answer}");
+    assert_eq!(status, StatusCode::OK, "{answer}");
+    assert_eq!([&answer["changed"], &answer["refused"]], [0, 1]);
     assert!(zk.exists(path).await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn unreadable_jobs_are_named_and_stop_no_other_job() {
+    let (zk, mut browser) = start_console().await;
+    for directory in ["ready", "delayed", "dead/note"] {
+        zk.ensure(format!("/jobs/{directory}")).await.unwrap();
+    }
+    // The unreadable jobs fill more than a page, and are also the last ones.
+    let private = act_as_alice(&zk).await;
+    for (owner, count) in [(&private, 1100), (&*zk, 2), (&private, 3)] {
+        let create = owner.create("/jobs/dead/1700000000000-", r#"{"args":1}"#);
+        let creates = vec![create.sequential(); count].into_iter();
+        creates.fold(zk.txn(), zk_client::Txn::op).await.unwrap();
+    }
+    let dead = &browser.get("recipe?path=/jobs").await["dead"];
+    assert_eq!(dead["count"], 1105);
+    assert_eq!(dead["unreadable"][0], "/jobs/dead/1700000000000-0000000001");
+
+    let mut retry = json!({ "path": "/jobs", "action": "retry", "state": "dead" });
+    let (mut changed, mut refused) = (0, 0);
+    loop {
+        let (status, chunk) = browser.post("change_jobs", retry.clone()).await;
+        assert_eq!(status, StatusCode::OK, "{chunk}");
+        changed += chunk["changed"].as_u64().unwrap();
+        refused += chunk["refused"].as_u64().unwrap();
+        if chunk["cursor"].is_null() {
+            break;
+        }
+        retry["cursor"] = chunk["cursor"].clone();
+    }
+    assert_eq!((changed, refused), (2, 1103));
+}
+
+#[tokio::test]
+async fn a_ready_job_is_deleted_by_its_id_unless_it_is_claimed() {
+    let (zk, mut browser) = start_console().await;
+    let ids = JobQueue::new(&zk, "/jobs").put_all(&[1, 2]).await.unwrap();
+    zk.ensure("/jobs/running/qn-0000000000").await.unwrap();
+    for (id, status) in [
+        (ids[0], StatusCode::CONFLICT),
+        (ids[1], StatusCode::OK),
+        (ids[1], StatusCode::NOT_FOUND),
+    ] {
+        let delete = json!({ "path": "/jobs", "action": "delete", "id": id });
+        assert_eq!(browser.post("change_job", delete).await.0, status);
+    }
 }
 
 #[tokio::test]

@@ -46,7 +46,7 @@ pub use connect::{
 pub use error_code::ErrorCode;
 pub use extension::{
     Add, ChildEntry, ChildFilter, ExtendedOp, List, ListWithData, PAGE_PREDECESSORS_MAX, Page,
-    PageCursor, PageRequest, Take, unchanged_child_digest,
+    PageCursor, PageFilter, PageRequest, Take, unchanged_child_digest,
 };
 pub use frame::{FrameError, split_frame, write_frame};
 pub use ids::{ServerId, SessionId, Xid, Zxid};
@@ -57,7 +57,7 @@ pub use request::{
     SetWatches,
 };
 pub use response::{MultiResult, ReplyHeader, Response};
-pub use snapshot::{SnapshotHeader, SnapshotNode, SnapshotSession, snapshot_magic};
+pub use snapshot::{SnapshotHeader, SnapshotNode, SnapshotSession};
 pub use stat::{EphemeralOwner, Stat, StatPersisted, TTL_MS_MAX};
 pub use txn::{CreateTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 pub use txnlog::{LOG_HEADER_BYTES, LogEntry, LogHeader, decode_entry, encode_entry};

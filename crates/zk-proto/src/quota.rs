@@ -16,6 +16,9 @@ use core::fmt::{self, Write as _};
 
 /// The parent of all quota nodes.
 pub const QUOTA_PATH: &str = "/zookeeper/quota";
+/// A getData of this path returns `true` or `false`: whether `zk-server` refuses writes above a
+/// hard limit. No tree contains this node, so Apache's server answers NONODE.
+pub const ENFORCEMENT_PATH: &str = "/zookeeper/enforceQuota";
 /// The name of the node with the limits.
 pub const LIMITS_NODE_NAME: &str = "zookeeper_limits";
 /// The name of the node with the usage.

@@ -19,12 +19,6 @@ const SNAPSHOT_MAGIC: i32 = i32::from_be_bytes(*b"ZKSN");
 const SNAPSHOT_VERSION: i32 = 2;
 const SNAPSHOT_DBID: i64 = -1;
 
-/// The first four bytes of a snapshot file.
-#[must_use]
-pub const fn snapshot_magic() -> [u8; 4] {
-    SNAPSHOT_MAGIC.to_be_bytes()
-}
-
 /// The first bytes of a snapshot file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotHeader {

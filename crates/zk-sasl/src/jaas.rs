@@ -71,6 +71,12 @@ impl JaasFile {
         Ok(Self(sections))
     }
 
+    /// The line on which a section begins.
+    #[must_use]
+    pub fn line_of(&self, section: &str) -> Option<usize> {
+        self.0.get(section).map(|section| section.line)
+    }
+
     /// The credentials with which a server checks logins. `None` if there is no such section. Any
     /// module but `Krb5LoginModule` is a list of `user_NAME` options.
     ///
@@ -208,9 +214,13 @@ impl JaasReader<'_> {
     /// Reads a text in quotes, or a bare word.
     fn word(&mut self, expected: &str) -> Result<String, JaasError> {
         if self.accept('"') {
-            return self
-                .quoted_text()
-                .ok_or_else(|| self.error("a \" is never closed".into()));
+            return match self.quoted_text() {
+                None => Err(self.error("a \" is never closed".into())),
+                Some(text) if text.contains(char::REPLACEMENT_CHARACTER) => {
+                    Err(self.error("the text is not UTF-8: save the file as UTF-8".into()))
+                }
+                Some(text) => Ok(text),
+            };
         }
         let is_letter = |character: char| character.is_alphabetic() || "$_*".contains(character);
         if !self.rest.starts_with(is_letter) {

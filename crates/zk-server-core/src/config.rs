@@ -68,38 +68,16 @@ pub struct CoreConfig {
     /// the server also waits until the log is longer than that snapshot, and longer still in a tree
     /// of many znodes. Each operation of a multi counts as a transaction.
     pub snapshot_txns: u32,
-    /// The length of the log after which the server always writes a snapshot.
-    pub snapshot_log_limit: SnapshotLogLimit,
+    /// The length of the log after which the server always writes a snapshot (`snapSizeLimitInKb`).
+    /// The actual length is random, between half of it and all of it.
+    pub snapshot_log_bytes_max: Option<u64>,
+    /// The same for the bytes that a snapshot would free: those by which the last snapshot and its
+    /// log are longer than the tree. A small disk needs this limit.
+    pub snapshot_obsolete_bytes_max: Option<u64>,
     /// How containers and znodes with a time to live are deleted.
     pub reaper: ReaperConfig,
     /// How clients authenticate.
     pub auth: AuthConfig,
-}
-
-/// The length of the log after which the server always writes a snapshot (`snapSizeLimitInKb`). The
-/// actual length is random, between half of the limit and all of it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SnapshotLogLimit {
-    /// The operator has set this many bytes. `None` for no limit.
-    Configured(Option<u64>),
-    /// The disk has room for logs of this many bytes. The limit is at least the length of the last
-    /// snapshot, because a large tree would otherwise be written without end. It is at most
-    /// [`DEFAULT_BYTES`](Self::DEFAULT_BYTES).
-    Derived(u64),
-}
-
-impl SnapshotLogLimit {
-    /// Apache's default.
-    pub const DEFAULT_BYTES: u64 = 4 << 30;
-
-    /// The limit after a snapshot of `snapshot_bytes`. `None` for no limit.
-    #[must_use]
-    pub fn bytes(self, snapshot_bytes: u64) -> Option<u64> {
-        match self {
-            Self::Configured(bytes) => bytes,
-            Self::Derived(bytes) => Some(bytes.max(snapshot_bytes).min(Self::DEFAULT_BYTES)),
-        }
-    }
 }
 
 /// The limits on what clients can make the core retain or do. `usize::MAX` means no limit.
@@ -236,7 +214,7 @@ impl Default for CoreConfig {
             server_id: 1,
             seed: 0,
             session_id_key: [0; 16],
-            session_passwords: SessionPasswords::APACHE,
+            session_passwords: SessionPasswords::RANDOM,
             tick,
             session_timeout_min: tick * 2,
             session_timeout_max: tick * 20,
@@ -255,7 +233,8 @@ impl Default for CoreConfig {
             digest: true,
             close_session_paths: true,
             snapshot_txns: 100_000,
-            snapshot_log_limit: SnapshotLogLimit::Derived(SnapshotLogLimit::DEFAULT_BYTES),
+            snapshot_log_bytes_max: Some(4 << 30),
+            snapshot_obsolete_bytes_max: None,
             reaper: ReaperConfig::default(),
             auth: AuthConfig::default(),
         }

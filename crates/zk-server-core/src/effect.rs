@@ -81,7 +81,8 @@ pub enum Effect {
         record: Bytes,
     },
     /// Write a snapshot, and begin a new log file with the next [`Effect::Append`]. The core
-    /// requests no second snapshot before [`Input::SnapshotWritten`].
+    /// requests no second snapshot before [`Input::SnapshotWritten`] or
+    /// [`Input::SnapshotSkipped`].
     Snapshot(SnapshotView),
     /// Drop the view from [`Core::begin_backup`](crate::Core::begin_backup), because the memory is
     /// short. Writes wait until then.

@@ -138,6 +138,8 @@ pub enum Input {
     AuditLogBehind(bool),
     /// A measurement of the process's memory. Without this input, the core trusts its estimates.
     MemorySampled(MemorySample),
+    /// The [memory of the plan](crate::MemoryPlan::memory_bytes) has changed to this many bytes.
+    MemoryResized(usize),
     /// The reader of a view that has an [id](crate::SnapshotView::id) has advanced. Writes may wait
     /// for this input, so pass it also while inputs are postponed.
     SnapshotProgress {
@@ -167,6 +169,11 @@ pub enum Input {
         zxid: Zxid,
         /// The length of the snapshot.
         bytes: u64,
+    },
+    /// The snapshot of [`Effect::Snapshot`] did not fit on the disk. The log still has its data.
+    SnapshotSkipped {
+        /// The snapshot's zxid.
+        zxid: Zxid,
     },
     /// The time of [`Core::next_deadline`](crate::Core::next_deadline) has come.
     Tick,

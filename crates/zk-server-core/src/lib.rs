@@ -39,9 +39,7 @@ mod util;
 
 pub use audit::{AuditedChange, AuditedWrite};
 pub use auth::{ACL_ENTRIES_MAX, AUTH_BYTES_MAX};
-pub use config::{
-    AuthConfig, CoreConfig, DigestAlgorithm, Limits, LocalSessions, ReaperConfig, SnapshotLogLimit,
-};
+pub use config::{AuthConfig, CoreConfig, DigestAlgorithm, Limits, LocalSessions, ReaperConfig};
 pub use effect::{
     CloseReason, DisconnectCause, Effect, EpochUpdate, ExpiredSession, HaltReason,
     LearnerDropReason, LeaveReason, Limit, QuorumEffect, QuorumWarning, QuotaExceeded,

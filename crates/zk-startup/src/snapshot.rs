@@ -12,7 +12,7 @@ use crate::snapshot_progress::ProgressReporter;
 /// Writes a view of the core's state as a snapshot.
 ///
 /// # Errors
-/// If the disk fails, or if the snapshot is no longer wanted.
+/// If the disk fails or has no room, or if the snapshot is no longer wanted.
 pub fn write_snapshot(
     snapshots: &mut SnapshotStore,
     source: SnapshotViewSource,
@@ -20,6 +20,7 @@ pub fn write_snapshot(
 ) -> Result<SnapshotFile, SnapshotError> {
     let zxid = source.zxid();
     let digest = source.digest();
+    snapshots.make_room(source.estimated_bytes())?;
     let source = SingleUseSource(RefCell::new(Some(source)));
     snapshots.write(&source, zxid, Some(digest), is_wanted)
 }
@@ -34,8 +35,7 @@ pub fn write_snapshot_if_room(
 ) -> Result<Option<SnapshotFile>, SnapshotError> {
     let zxid = source.zxid();
     let digest = source.digest();
-    // A znode takes about as many bytes in a snapshot as in memory.
-    let bytes = source.view.tree.znode_bytes() as u64;
+    let bytes = source.estimated_bytes();
     let source = SingleUseSource(RefCell::new(Some(source)));
     snapshots.write_if_room(&source, zxid, Some(digest), bytes)
 }
@@ -70,6 +70,12 @@ impl SnapshotViewSource {
     #[must_use]
     pub const fn zxid(&self) -> Zxid {
         self.view.zxid
+    }
+
+    /// The approximate length of the snapshot.
+    #[must_use]
+    pub const fn estimated_bytes(&self) -> u64 {
+        self.view.tree.snapshot_bytes()
     }
 
     /// The digest of the tree.

@@ -198,8 +198,8 @@ impl<'a> LockedDirectories<'a> {
                 (Some(member), Some(epochs))
             }
         };
-        let log_disk_bytes = recovered.snapshots.log_disk_bytes();
-        let budget = DiskBudget::new(config, log_disk_bytes.map_err(RecoverError::from)?);
+        let log_volume = recovered.snapshots.measure_log_volume();
+        let budget = DiskBudget::new(config, log_volume.map_err(RecoverError::from)?);
         Ok(LoadedServer {
             state,
             report: recovered.report,
@@ -389,11 +389,10 @@ fn election_config(config: &Config, membership: &Membership) -> ElectionConfig {
 fn core_config(config: &Config, budget: DiskBudget, entropy: StartEntropy) -> CoreConfig {
     let mut core = CoreConfig {
         seed: entropy.core_seed,
-        snapshot_log_limit: budget.log_limit,
         session_id_key: entropy.session_id_key,
-        session_passwords: config.effective_session_passwords(),
         ..config.core.clone()
     };
+    budget.limit_core(&mut core);
     if let Some(membership) = &config.membership {
         // A session id has room for only one byte of the server id.
         core.server_id = membership.id.0.to_le_bytes()[0];

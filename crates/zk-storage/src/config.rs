@@ -32,7 +32,7 @@ pub struct StorageConfig {
     /// `db.autocreate`: treat an empty directory as an empty database, not as lost data.
     pub db_autocreate: bool,
     /// `autopurge.snapRetainCount`: storage may delete the older snapshots and their logs if it
-    /// needs their space. `None` keeps all of them.
+    /// needs their space. On a full disk, only the newest stays. `None` keeps all of them.
     pub retained_snapshots: Option<NonZeroUsize>,
 }
 

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::disk_space::{SpaceUser, retry_if_full};
+use crate::disk_space::space_reclaimer::LogPaddingTrimmer;
+use crate::disk_space::{SpaceState, SpaceUser, retry_if_full};
 use crate::error::IoContext;
 use crate::log::next_log::NextLog;
 use crate::log::positions::LogPositions;
-use crate::recovery_files::RecoveryFiles;
+use crate::recovery::files::RecoveryFiles;
 use crate::repair::PendingRepair;
-use crate::space_reclaimer::LogPaddingTrimmer;
 use crate::{FileSystem, IoError, IoOp, OpenError, QuarantineStore, StorageConfig, atomic, names};
 
 /// The directories and the state that all handles share.
@@ -35,8 +35,7 @@ pub(crate) struct DataDirectories {
     /// How often the history was truncated or replaced.
     history_generation: AtomicU64,
     pending_repair: Mutex<Option<PendingRepair>>,
-    /// See [`space_deletions`](Self::space_deletions).
-    space_deletions: Mutex<u64>,
+    space: Mutex<SpaceState>,
     _locks: Vec<Box<dyn Any + Send + Sync>>,
 }
 
@@ -77,7 +76,7 @@ impl DataDirectories {
             is_live_copy: AtomicBool::new(false),
             history_generation: AtomicU64::new(0),
             pending_repair: Mutex::default(),
-            space_deletions: Mutex::default(),
+            space: Mutex::default(),
             _locks: Vec::new(),
         }
     }
@@ -141,11 +140,8 @@ impl DataDirectories {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How often files were deleted to free space. A thread holds this lock while it deletes files.
-    pub(crate) fn space_deletions(&self) -> MutexGuard<'_, u64> {
-        self.space_deletions
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn lock_space(&self) -> MutexGuard<'_, SpaceState> {
+        self.space.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Like [`atomic::replace_file`], and frees space if the disk is full.
@@ -155,7 +151,7 @@ impl DataDirectories {
         name: &str,
         content: &[u8],
     ) -> Result<(), IoError> {
-        retry_if_full(self, SpaceUser::Other, || {
+        retry_if_full(self, SpaceUser::Log, || {
             atomic::replace_file(&*self.fs, dir, name, content)
         })
     }

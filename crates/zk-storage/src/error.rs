@@ -122,18 +122,17 @@ pub enum OpenError {
     },
     /// A file is intact, but has a format that this release does not know.
     #[error(
-        "{} was written by {} release of zk-server, and is not corrupt: it has an unknown format \
-         of version {seen}, and this release writes version {expected}; start that release, or \
-         restore a backup",
-        path.display(),
-        if seen < expected { "an earlier" } else { "a later" }
+        "{} was written by a later release of zk-server, and is not corrupt: it has an unknown \
+         format of version {seen}, and this release writes version {expected}; start that \
+         release, or restore a backup",
+        path.display()
     )]
     UnknownFormat {
         /// The file.
         path: PathBuf,
         /// The version of the file.
         seen: i32,
-        /// The version that this release reads and writes.
+        /// The version that this release writes.
         expected: i32,
     },
     /// Another process uses the directory.
@@ -586,6 +585,12 @@ pub enum SnapshotError {
     /// The server cancelled the snapshot.
     #[error("the snapshot is no longer needed")]
     Cancelled,
+    /// The snapshot does not fit on its disk, or the log has taken its space.
+    #[error("{} has no room for another snapshot", dir.display())]
+    NoSpace {
+        /// The directory of the snapshots.
+        dir: PathBuf,
+    },
     /// A call of the file system failed.
     #[error(transparent)]
     Io(#[from] IoError),

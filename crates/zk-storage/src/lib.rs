@@ -28,40 +28,27 @@
 //! [`RealFileSystem`], and a simulated disk that can lose power. The simulated disk is for tests
 //! only, and needs the feature `simulated-disk`.
 
-pub mod atomic;
-mod compression;
 mod config;
 mod directories;
 mod disk_space;
-mod epochs;
 mod error;
-mod file_identity;
-mod format_versions;
 mod fs;
-mod history;
-mod history_files;
 mod intent;
 mod log;
 mod names;
-mod purge;
 mod quarantine;
-mod recover;
-mod recovery_files;
-mod recovery_sync;
+mod recovery;
 mod repair;
-mod restore_target;
+mod replication;
+mod restore;
 mod snapshot;
-mod space_reclaimer;
 mod storage;
-mod stored_history;
-mod stream;
-mod truncate;
 mod worker;
-mod writable;
 
 pub use config::StorageConfig;
-pub use disk_space::VolumeReport;
-pub use epochs::{EpochFiles, Epochs};
+pub use disk_space::purge::{ExternalPurge, PurgeError};
+pub use disk_space::space_reclaimer::{ReclaimOutcome, SpaceReclaimer};
+pub use disk_space::{LogVolume, VolumeReport};
 pub use error::{
     EpochError, HistoryError, InstallError, IoError, IoOp, LogError, OpenError, RecoverError,
     SinkError, SnapshotError, TruncateError,
@@ -70,21 +57,21 @@ pub use error::{
 pub use fs::memory;
 pub use fs::{
     DirEntry, DiskSpace, DryRunFileSystem, File, FileId, FileSystem, OpenMode, RealFileSystem,
-    SECTOR_BYTES,
+    SECTOR_BYTES, atomic,
 };
-pub use history::{HistoryReader, LogDiff, TxnCursor};
 pub use log::{LogPreparer, LogWriter, SpaceJob, TxnLogItem, TxnLogReader};
-pub use purge::{ExternalPurge, PurgeError};
 pub use quarantine::{QuarantineKind, QuarantineStore, QuarantinedCopy};
-pub use recover::{RecoveredFrom, RecoveryReport, RecoverySink, SkippedSnapshot, TornTail};
-pub use restore_target::RestoreTarget;
+pub use recovery::gap_evidence::{GapEvidence, TxnLink};
+pub use recovery::{RecoveredFrom, RecoveryReport, RecoverySink, SkippedSnapshot, TornTail};
+pub use replication::epochs::{EpochFiles, Epochs};
+pub use replication::history::{HistoryReader, LogDiff, TxnCursor};
+pub use restore::stored_history::{ReplacedCopy, RestorePoint, StoredHistory, StoredHistoryError};
+pub use restore::target::RestoreTarget;
 pub use snapshot::{
     SnapshotFile, SnapshotInstall, SnapshotPart, SnapshotReadError, SnapshotSource, SnapshotStore,
     SnapshotTrailer, StateToRescue, encode_snapshot_file, read_snapshot, send_snapshot,
 };
-pub use space_reclaimer::{ReclaimOutcome, SpaceReclaimer};
 pub use storage::{RecoveredStorage, Storage};
-pub use stored_history::{ReplacedCopy, RestorePoint, StoredHistory, StoredHistoryError};
 pub use worker::{
     HostJobOutcome, JobError, JobOutcome, MARK_SYNC_IDLE_DELAY, SnapshotFeedError, StorageJob,
     StorageWorker, WorkerHost,

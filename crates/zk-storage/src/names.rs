@@ -22,13 +22,13 @@ pub(crate) const NEXT_LOG_FILE: &str = "next-log";
 pub(crate) const SEPARATE_LOGS_FILE: &str = "separate-logs";
 /// Describes an unfinished change of the history: see [`crate::intent`].
 pub(crate) const INTENT_FILE: &str = "intent";
-/// See [`crate::epochs`].
+/// See [`crate::replication::epochs`].
 pub(crate) const ACCEPTED_EPOCH_FILE: &str = "acceptedEpoch";
-/// See [`crate::epochs`].
+/// See [`crate::replication::epochs`].
 pub(crate) const CURRENT_EPOCH_FILE: &str = "currentEpoch";
-/// See [`crate::history_files`].
+/// See [`crate::replication::history_files`].
 pub(crate) const CLUSTER_ID_FILE: &str = "clusterId";
-/// See [`crate::history_files`].
+/// See [`crate::replication::history_files`].
 pub(crate) const INCOMPLETE_FILE: &str = "incomplete";
 /// An operator creates this file to allow an empty database.
 pub(crate) const INITIALIZE_FILE: &str = "initialize";
@@ -37,6 +37,8 @@ const LOG_PREFIX: &str = "log.";
 const SNAPSHOT_PREFIX: &str = "snapshot.";
 const PARTIAL_PREFIX: &str = "partial.";
 const REMOVED_PREFIX: &str = "removed.";
+/// A quarantined copy adds this to the name of a file that no restore may read.
+pub(crate) const HIDDEN_SUFFIX: &str = "~";
 
 /// The directories of snapshots and of logs. If both paths lead to one directory, they are equal.
 pub(crate) fn version_dirs(
@@ -80,6 +82,10 @@ pub(crate) fn is_removed(name: &str) -> bool {
     name.starts_with(REMOVED_PREFIX)
 }
 
+pub(crate) fn is_hidden(path: &Path) -> bool {
+    path.to_string_lossy().ends_with(HIDDEN_SUFFIX)
+}
+
 /// The name of a small file while it is being written.
 pub(crate) fn temporary_file_name(name: &str) -> String {
     format!("{name}.tmp")
@@ -115,6 +121,15 @@ pub(crate) fn list_snapshots(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<Data
     list_data_files(fs, dir, parse_snapshot_name)
 }
 
+/// The logs and snapshots in `dir` whose names end with [`HIDDEN_SUFFIX`], oldest first.
+pub(crate) fn list_hidden_files(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<DataFile>, IoError> {
+    list_data_files(fs, dir, |name| {
+        let name = name.strip_suffix(HIDDEN_SUFFIX)?;
+        let name = name.trim_end_matches(HIDDEN_SUFFIX);
+        parse_snapshot_name(name).or(parse_log_name(name))
+    })
+}
+
 /// Logs the files that look like logs or snapshots, and that the lists leave out.
 pub(crate) fn warn_about_invalid_names(fs: &dyn FileSystem, dir: &Path) -> Result<(), IoError> {
     for DirEntry { name, .. } in fs.list(dir).context(IoOp::List, dir)? {
@@ -131,7 +146,8 @@ pub(crate) fn warn_about_invalid_names(fs: &dyn FileSystem, dir: &Path) -> Resul
     Ok(())
 }
 
-/// Sorts the files of a quarantined copy into snapshots and logs, and keeps their order.
+/// Sorts the files of a quarantined copy into snapshots and logs, and keeps their order. This
+/// leaves out the hidden files.
 pub(crate) fn split_data_files(files: &[(PathBuf, u64)]) -> (Vec<DataFile>, Vec<DataFile>) {
     let select = |parse: fn(&str) -> Option<Zxid>| {
         let parsed = files.iter().filter_map(|(path, bytes)| {

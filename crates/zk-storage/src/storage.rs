@@ -6,11 +6,13 @@ use zk_proto::Zxid;
 
 use crate::directories::DataDirectories;
 use crate::log::flushed_mark::MarkFile;
+use crate::recovery::format_versions;
+use crate::replication::history_files;
+use crate::replication::truncate;
 use crate::{
     EpochFiles, FileSystem, HistoryReader, IoError, LogError, LogPreparer, LogWriter, OpenError,
     QuarantineStore, RecoverError, RecoveryReport, RecoverySink, SnapshotInstall, SnapshotStore,
-    SpaceReclaimer, StorageConfig, TruncateError, disk_space, format_versions, history_files,
-    intent, names, recover, repair, truncate,
+    SpaceReclaimer, StorageConfig, TruncateError, disk_space, intent, names, recovery, repair,
 };
 
 /// The locked data directories, while no handle reads or writes in them.
@@ -142,7 +144,7 @@ impl Storage {
     /// are unchanged, unless the file system failed.
     pub fn recover(self, into: &mut impl RecoverySink) -> Result<RecoveredStorage, RecoverError> {
         intent::complete_interrupted_change(&self.dirs)?;
-        let (report, mark) = recover::recover(&self.dirs, into)?;
+        let (report, mark) = recovery::recover(&self.dirs, into)?;
         Ok(RecoveredStorage::new(self.dirs, mark, report))
     }
 

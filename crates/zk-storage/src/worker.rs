@@ -29,7 +29,7 @@ use zk_proto::quorum::{EnsembleConfig, HistoryStatus, HistoryTag};
 use zk_proto::{TxnHeader, Zxid};
 
 use crate::quarantine::QuarantineReason;
-use crate::truncate::truncate_tail;
+use crate::replication::truncate::truncate_tail;
 use crate::{
     Epochs, InstallError, IoError, LogError, LogWriter, QuarantineKind, RecoverError,
     RecoveredStorage, RecoveryReport, RecoverySink, SnapshotError, SnapshotInstall,

@@ -24,7 +24,6 @@
 //! - [`FaultProxy`] is a proxy between a client and a server. It can drop replies, replace them by
 //!   errors, cut or refuse connections, and hold or delay frames. A fault occurs at a chosen
 //!   operation, not at a chosen time. The proxy also records the frames.
-//! - [`raw`] sends single requests, including requests that a client library does not allow.
 //! - `container::Ensemble` (feature `container`) runs servers in Docker containers. It can make
 //!   machines and networks fail.
 //!
@@ -35,8 +34,8 @@
 //! Everything except the containers listens on free ports of the loopback interface. No test has to
 //! sleep until something happens, because there is a future for each of these events.
 //!
-//! Some items show the types of internal crates: the settings and the parts of a server, the
-//! contents of a frame, and the requests of [`raw`]. These types can change in any release.
+//! The contents of a frame and the errors of a server show the types of internal crates. These
+//! types can change in any release.
 #![expect(
     clippy::disallowed_methods,
     reason = "sockets are what this crate is about"
@@ -57,6 +56,7 @@ mod four_letter;
 mod in_process;
 mod port;
 mod proxy;
+#[doc(hidden)]
 pub mod raw;
 
 #[cfg(all(feature = "in-process", unix))]

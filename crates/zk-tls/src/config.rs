@@ -86,7 +86,7 @@ pub struct StoreFile {
     /// The password of the store and of its keys. `Debug` hides it.
     #[serde(default)]
     pub password: String,
-    /// A file with the password, which replaces `password`. One final line break is not part of it.
+    /// A file with the password, which replaces `password`. Final line breaks are not part of it.
     #[serde(default)]
     pub password_file: Option<PathBuf>,
 }

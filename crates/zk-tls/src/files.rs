@@ -34,3 +34,9 @@ impl FileContents {
         self.0.get(path).expect("all files have been read")
     }
 }
+
+/// The text of a PEM file. Its lines lose their indentation, which a copy from YAML has.
+pub(crate) fn decode_pem(content: &[u8]) -> String {
+    let text = zk_text::decode(content);
+    text.lines().flat_map(|line| [line.trim(), "\n"]).collect()
+}

@@ -10,7 +10,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::files::FileContents;
+use crate::files::{FileContents, decode_pem};
 use crate::protocols::{select_cipher_suites, versions_of};
 use crate::provider::installed_provider;
 use crate::{TlsConfig, TlsError};
@@ -155,7 +155,8 @@ fn parse_blocks<T: PemObject>(
     path: &Path,
     type_name: &str,
 ) -> Result<Vec<T>, TlsError> {
-    let blocks: Result<Vec<T>, _> = T::pem_slice_iter(contents.get(path)).collect();
+    let text = decode_pem(contents.get(path));
+    let blocks: Result<Vec<T>, _> = T::pem_slice_iter(text.as_bytes()).collect();
     // The parser's error may quote a part of a key.
     let blocks = blocks.map_err(|_| TlsError::file(path, "it contains a malformed PEM block"))?;
     if blocks.is_empty() {

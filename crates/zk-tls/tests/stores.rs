@@ -87,12 +87,13 @@ fn an_empty_password_may_lack_its_terminating_zero() {
 }
 
 #[test]
-fn a_password_file_loses_one_final_line_break() {
+fn a_password_file_loses_only_its_final_line_breaks() {
     for (text, expected) in [
         ("secret", ACCEPTED),
         ("secret\n", ACCEPTED),
         ("secret\r\n", ACCEPTED),
-        ("secret\n\n", "password"),
+        ("secret\n\n", ACCEPTED),
+        ("secret \n", "password"),
     ] {
         let (file, mut keys) = (NamedTempFile::new().unwrap(), store("pbe-3des"));
         fs::write(&file, text).unwrap();

@@ -45,6 +45,10 @@ sessionRequireClientSASLAuth={{ eq $sasl.clients "require" }}
 {{- end }}
 
 {{- range $key, $value := .Values.config }}
+{{- /* YAML reads yes and no as booleans, and these keys know only those two words. */}}
+{{- if and (kindIs "bool" $value) (has $key (list "forceSync" "leaderServes" "skipACL")) }}
+{{- $value = ternary "yes" "no" $value }}
+{{- end }}
 {{- /* As text, a large number would get an exponent. */}}
 {{ $key }}={{ kindIs "string" $value | ternary $value (toJson $value) }}
 {{- end }}

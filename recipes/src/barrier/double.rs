@@ -6,6 +6,9 @@
 //!                               └──────── wait for "ready" ─────────┘
 //! ```
 //!
+//! The Stat of the directory counts the children, but some of them may be no members. So only a
+//! list proves that enough members have entered. The member that has arrived last reads that list.
+//!
 //! To leave, each member deletes its znode and waits until the first member's znode is gone. The
 //! first member waits until all others are gone, and deletes "ready" last. This is Curator's
 //! protocol. If all members stop before that, "ready" stays. The next member then finds no other
@@ -22,6 +25,8 @@
 use std::ops::Deref;
 use std::time::Duration;
 
+use futures::future::try_join;
+use tokio::time::timeout;
 use zk_client::__private::AclRule;
 use zk_client::{AsHandle, ErrorKind, Handle, OwnedNode, WatchEvent, Zxid};
 
@@ -34,7 +39,7 @@ use crate::lock::options::LockOptions;
 use crate::resource::Resource;
 use crate::support::arguments::{check_path, invalid_argument};
 use crate::support::attempts::{
-    Attempt, RetryExt, in_session, repeat, wait_for_event, with_timeout,
+    Attempt, RetryExt, in_session, repeat, wait_for_event, wait_or_try_once, while_connected,
 };
 use crate::support::removal::delete_unless_newer;
 
@@ -44,6 +49,10 @@ const READY_NODE: &str = "ready";
 /// The lock is a sibling of the directory and not a child, because other libraries count each child
 /// as a member.
 const LOCK_SUFFIX: &str = ".zk-ready-lock";
+
+/// How long the other members wait for the last one to begin the round. That member may have
+/// failed, or the last change of the directory may be no arrival.
+const LAST_MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A barrier for clients that begin and end some work together. It is compatible with Curator's
 /// `DistributedDoubleBarrier` and kazoo's `DoubleBarrier`.
@@ -92,7 +101,9 @@ const LOCK_SUFFIX: &str = ".zk-ready-lock";
 /// late can then remove `ready` of the next round.
 ///
 /// # Cost
-/// Each member lists all members, as with Curator.
+/// To enter, only the last member lists all members. If it fails at that moment, the members that
+/// have arrived together with it do so two seconds later. To leave, each member lists all members,
+/// as with Curator.
 #[derive(Debug, Clone)]
 pub struct DoubleBarrier {
     lock_queue: LockQueue,
@@ -133,35 +144,52 @@ impl DoubleBarrier {
     /// # Cancel safety
     /// If you drop the future, the client is not a member.
     pub async fn enter(&self) -> Result<BarrierGuard> {
+        loop {
+            if let Some(guard) = self.enter_once(Waiting::Allowed).await? {
+                return Ok(guard);
+            }
+        }
+    }
+
+    /// Enters if this member completes a round.
+    async fn try_enter(&self) -> Result<Option<BarrierGuard>> {
+        while_connected(&self.lock_queue.zk, self.enter_once(Waiting::Refused)).await
+    }
+
+    /// Returns `None` if the member has missed the round, or would have to wait.
+    async fn enter_once(&self, waiting: Waiting) -> Result<Option<BarrierGuard>> {
         check_path(&self.lock_queue.directory)?;
         if self.members == 0 {
             return Err(invalid_argument("members", 0, "at least one member"));
         }
 
         in_session(&self.lock_queue.zk, |zk| async move {
-            loop {
-                wait_for_previous_round(&self.lock_queue).await?;
-                let create = self.lock_queue.prepare_create(&zk, "member");
-                let node = create.protected().owned().await?;
-                let arrived = node.stat().czxid;
-                let own = self.lock_queue.hold(node);
-
-                let begin = repeat(&zk, || self.wait_for_all_members(&zk, arrived));
-                let has_entered = match own.term().run(begin).await {
-                    Ok(has_entered) => has_entered?,
-                    Err(_lost) => false,
-                };
-                if has_entered {
-                    return Ok(BarrierGuard(own, self.lock_queue.clone()));
-                }
-                own.release().await?;
+            if !wait_for_previous_round(&self.lock_queue, waiting).await? {
+                return Ok(None);
             }
+            let acl = self.lock_queue.read_contender_acl(&zk).await?;
+            let create = self.lock_queue.prepare_create(&zk, "member", &acl);
+            let node = create.protected().owned().await?;
+            let arrived = node.stat().czxid;
+            let own = self.lock_queue.hold(node);
+
+            let begin = repeat(&zk, || self.wait_for_all_members(&zk, arrived, waiting));
+            let has_entered = match own.term().run(begin).await {
+                Ok(has_entered) => has_entered?,
+                Err(_lost) => false,
+            };
+            if has_entered {
+                return Ok(Some(BarrierGuard(own, self.lock_queue.clone())));
+            }
+            own.release().await?;
+            Ok(None)
         })
         .await
     }
 
     /// Waits until all members have entered, but at most for `timeout`. Returns `None` if that time
     /// has passed.
+    /// With a timeout of zero, this tries once.
     ///
     /// # Errors
     /// [`Error::NotConnected`] if the time passes and the client has no connection.
@@ -170,21 +198,37 @@ impl DoubleBarrier {
     /// # Cancel safety
     /// As [`enter`](Self::enter).
     pub async fn enter_timeout(&self, timeout: Duration) -> Result<Option<BarrierGuard>> {
-        with_timeout(&self.lock_queue.zk, timeout, self.enter()).await
+        wait_or_try_once(&self.lock_queue.zk, timeout, self.enter(), self.try_enter()).await
     }
 
     /// Waits until the round begins. Returns `false` if the member must enter again.
-    async fn wait_for_all_members(&self, zk: &Handle, arrived: Zxid) -> Result<Attempt<bool>> {
+    async fn wait_for_all_members(
+        &self,
+        zk: &Handle,
+        arrived: Zxid,
+        waiting: Waiting,
+    ) -> Result<Attempt<bool>> {
         let directory = &self.lock_queue.directory;
         let ready = child_path(directory, READY_NODE);
         loop {
-            let (stat, created) = zk.exists(&*ready).watched().await?;
+            let watch = zk.exists(&*ready).watched().into_future();
+            let count = zk.exists(directory).into_future();
+            let ((stat, mut created), parent) = try_join(watch, count).await?;
             if let Some(stat) = stat {
                 return Ok(Attempt::Done(arrived < stat.czxid));
             }
 
-            let members = list_members(zk, directory).await?;
-            if members.len() >= self.members {
+            let parent = parent.unwrap_or_default();
+            let may_suffice = parent.num_children.unsigned_abs() as usize >= self.members;
+            let is_last = parent.pzxid == arrived;
+            if may_suffice && !is_last {
+                match timeout(LAST_MEMBER_TIMEOUT, &mut created).await {
+                    Ok(Ok(WatchEvent::Created { .. })) => return Ok(Attempt::Done(true)),
+                    Ok(_) => continue,
+                    Err(_elapsed) => {}
+                }
+            }
+            if may_suffice && list_members(zk, directory).await?.len() >= self.members {
                 let zk = zk.with_derived_acl().await?;
                 return match zk.create(&*ready, "").await {
                     Ok(_) => Ok(Attempt::Done(true)),
@@ -194,6 +238,9 @@ impl DoubleBarrier {
                 };
             }
 
+            if waiting == Waiting::Refused {
+                return Ok(Attempt::Done(false));
+            }
             // Trust the event. Another read could miss "ready", because kazoo deletes it when it
             // begins to leave.
             if let Some(Ok(WatchEvent::Created { .. })) = wait_for_event(created).await {
@@ -201,6 +248,13 @@ impl DoubleBarrier {
             }
         }
     }
+}
+
+/// Whether a member may wait for other members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Waiting {
+    Allowed,
+    Refused,
 }
 
 /// The membership in a round of a [`DoubleBarrier`]. It dereferences to a [`Term`].
@@ -251,7 +305,9 @@ impl BarrierGuard {
         let name = own.first_node().created().name();
         let Some(position) = others.iter().position(|other| other == name) else {
             // This member was lost, so its round may be over.
-            return wait_for_previous_round(&lock_queue).await;
+            return wait_for_previous_round(&lock_queue, Waiting::Allowed)
+                .await
+                .map(drop);
         };
         others.remove(position);
 
@@ -365,8 +421,9 @@ async fn wait_until_members_left(
     Ok(())
 }
 
-/// Waits until no round is in progress. Ends a round whose members have all failed.
-async fn wait_for_previous_round(lock_queue: &LockQueue) -> Result<()> {
+/// Waits until no round is in progress. Ends a round whose members have all failed. Returns
+/// `false` if the member would have to wait, and may not.
+async fn wait_for_previous_round(lock_queue: &LockQueue, waiting: Waiting) -> Result<bool> {
     let zk = lock_queue.zk.until_answered();
     let directory = &lock_queue.directory;
     let ready = child_path(directory, READY_NODE);
@@ -374,6 +431,7 @@ async fn wait_for_previous_round(lock_queue: &LockQueue) -> Result<()> {
         let names = list_members(&zk, directory).await?;
         match names.first().map(|name| child_path(directory, name)) {
             None => delete_ready_node(lock_queue, stat.czxid).await?,
+            Some(_) if waiting == Waiting::Refused => return Ok(false),
             Some(first) => tokio::select! {
                 biased;
                 removed = wait_for_removal(&zk, &ready) => removed?,
@@ -381,7 +439,7 @@ async fn wait_for_previous_round(lock_queue: &LockQueue) -> Result<()> {
             },
         }
     }
-    Ok(())
+    Ok(true)
 }
 
 /// The names of the members in order.

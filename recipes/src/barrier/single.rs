@@ -8,13 +8,15 @@
 use std::time::Duration;
 
 use tracing::warn;
-use zk_client::__private::KEEP_NODE;
+use zk_client::__private::{AclRule, KEEP_NODE};
 use zk_client::{AsHandle, ErrorKind, Handle};
+use zk_proto::path::parent_of;
 
 use crate::error::{Error, Result};
 use crate::layout::child_path;
 use crate::lock::lock_queue::wait_for_removal;
-use crate::support::attempts::{RetryExt, with_timeout};
+use crate::support::attempts::{RetryExt, wait_or_try_once, while_connected};
+use crate::support::creation::create_once;
 use crate::support::removal::delete_if_exists;
 
 /// A barrier. All clients wait while its znode exists. It is compatible with Curator's
@@ -55,26 +57,41 @@ impl Barrier {
     }
 
     /// Sets the barrier. The barrier stays set after this client stops. If it is already set, this
-    /// is not an error.
+    /// is not an error. The call takes effect once, even if a reply is lost, so it never undoes a
+    /// later [`remove`](Self::remove).
     ///
     /// # Errors
-    /// [`Error::Client`] if the client or its session has ended, or if a
-    /// server refuses a request permanently.
+    /// [`Error::Client`] if the client or its session has ended, or if a server refuses a request
+    /// permanently. The outcome is [unknown](zk_client::Outcome::Unknown) only if the session ends
+    /// before a server has replied, or if the ACLs allow no
+    /// [marker](zk_client::ClientConfig::marker_directory).
     pub async fn set(&self) -> Result<()> {
         self.zk.sync(&*self.path).await?;
         let zk = self.zk.until_answered();
-        let stat = self.zk.exists(&*self.path).await?;
-        if stat.is_none_or(|stat| stat.cversion == 0) {
-            return Ok(zk.ensure(&self.path).await?);
-        }
-        // This znode has had children, so it may be a container. The servers delete an empty
-        // container, which would remove the barrier. A permanent child prevents that.
-        match zk.ensure(child_path(&self.path, KEEP_NODE)).await {
-            Err(error) if error.kind() == ErrorKind::NoAuth => {
-                warn!(%error, "if the barrier is a container, the servers can remove it");
-                Ok(zk.ensure(&self.path).await?)
+        loop {
+            let is_set = match self.zk.exists(&*self.path).await? {
+                None => create_once(&zk, &self.path).await?,
+                Some(stat) if stat.cversion == 0 => true,
+                Some(_) => self.keep_node(&zk).await?,
+            };
+            if is_set {
+                return Ok(());
             }
-            kept => Ok(kept?),
+            zk.ensure(parent_of(&self.path)).await?;
+        }
+    }
+
+    /// A znode that has had children may be a container. The servers delete an empty container,
+    /// which would remove the barrier. A permanent child prevents that. Returns `false` if the
+    /// znode is gone.
+    async fn keep_node(&self, zk: &Handle) -> Result<bool> {
+        let zk = zk.for_recipe(&self.path, AclRule::Private);
+        match create_once(&zk, &child_path(&self.path, KEEP_NODE)).await {
+            Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {
+                warn!(%error, "if the barrier is a container, the servers can remove it");
+                Ok(zk.exists(&*self.path).await?.is_some())
+            }
+            kept => kept,
         }
     }
 
@@ -132,8 +149,12 @@ impl Barrier {
     /// # Cancel safety
     /// Yes.
     pub async fn wait_timeout(&self, timeout: Duration) -> Result<bool> {
-        Ok(with_timeout(&self.zk, timeout, self.wait())
-            .await?
-            .is_some())
+        let check_once = while_connected(&self.zk, async {
+            let zk = self.zk.until_answered();
+            zk.sync(&*self.path).await?;
+            Ok(zk.exists(&*self.path).await?.is_none().then_some(()))
+        });
+        let passed = wait_or_try_once(&self.zk, timeout, self.wait(), check_once).await?;
+        Ok(passed.is_some())
     }
 }

@@ -38,13 +38,14 @@
 //!
 //! # Cost
 //! A cache needs one watch, one read for each change, one request every 30 seconds for the check of
-//! the ACL, and memory up to [`max_bytes`](CacheOptions::max_bytes). A slow reader needs no queue,
-//! because it gets the difference between the last snapshot that it has seen and the newest one.
+//! the ACL, and memory up to [`max_bytes`](CacheOptions::max_bytes). Up to 32 znodes that change at
+//! the same time share one read. A slow reader needs no queue, because it gets the difference
+//! between the last snapshot that it has seen and the newest one.
 //!
-//! After a reconnect, a cache iterates over its whole copy, and a [`TreeCache`] sends two requests
-//! for each znode that has children. [`zk-server`](crate::guide::extensions) replies with only the
-//! data that has changed, and with a few hundred names for each deleted znode. Apache's server
-//! cannot do that, so the cache reads every znode again.
+//! After a reconnect, a cache iterates over its whole copy, and a [`TreeCache`] lists each znode
+//! that has children. [`zk-server`](crate::guide::extensions) replies with only the data that has
+//! changed, and with a few hundred names for each deleted znode. Apache's server cannot do that, so
+//! the cache reads every znode again.
 //!
 //! The cache yields to other tasks after about a hundred znodes, and so does the stream of
 //! `changes()`. Your own loop over a snapshot does not yield, and neither does dropping the last

@@ -24,12 +24,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
+use futures::future::{join_all, try_join};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, stream};
 use tokio::sync::watch;
 use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
+use zk_client::__private::{NodeReply, READS_PER_REQUEST_MAX};
 use zk_client::ops::Child;
 use zk_client::{ErrorKind, Handle, Node, RetryPolicy, State, WatchEvent, Zxid};
 use zk_proto::path::parent_of;
@@ -46,8 +48,9 @@ use crate::support::attempts::TaskBackoff;
 use crate::support::clock::now;
 use crate::support::environment::acl_poll_interval;
 
-/// Number of reads that are in flight at the same time.
-const CONCURRENT_READS_MAX: usize = 512;
+/// Number of batches that are in flight at the same time. A batch holds the data of many znodes, so
+/// the depth of the client's pipeline would need too much memory.
+const CONCURRENT_BATCHES_MAX: usize = 16;
 
 /// Number of consecutive rounds that may end with another change. After that, the copy is published
 /// anyway. Otherwise a tree that changes all the time would never be published. Rounds that
@@ -279,6 +282,7 @@ impl<'a> CacheUpdater<'a> {
     /// Reads all outdated paths. Paths that change meanwhile are outdated again afterwards.
     async fn read_outdated_paths(&mut self) -> Result<()> {
         let spec = self.spec;
+        self.mark_named_children_outdated();
         // Only listings need the copy.
         let copy = if self.has_outdated_tree() {
             self.nodes.clone()
@@ -294,12 +298,10 @@ impl<'a> CacheUpdater<'a> {
         };
         let outdated_paths = std::mem::take(&mut self.outdated_paths);
         let mut reads = stream::iter(outdated_paths)
-            .map(|(path, depth)| async move {
-                let lists_children = depth == ReadDepth::Tree && spec.follows_children_of(&path);
-                let read = read_node(reader, &path, lists_children).await;
-                (path, depth, read)
-            })
-            .buffered(CONCURRENT_READS_MAX);
+            .chunks(READS_PER_REQUEST_MAX)
+            .map(|batch| read_batch(reader, spec, batch))
+            .buffered(CONCURRENT_BATCHES_MAX)
+            .flat_map(stream::iter);
 
         // The replies are handled in the order of the paths. So children that a parent no longer
         // has are removed before the parent's other children are replaced.
@@ -321,6 +323,19 @@ impl<'a> CacheUpdater<'a> {
         };
         self.last_read_zxid = newest_zxid;
         Ok(())
+    }
+
+    /// Lets the children that the scope names share the request that reads the root.
+    fn mark_named_children_outdated(&mut self) {
+        let root = &self.spec.root;
+        if let CacheScope::NodeAndChildren { watched, unwatched } = self.spec.scope
+            && let Some(&depth) = self.outdated_paths.get(root)
+        {
+            self.mark_outdated(child_path(root, unwatched), ReadDepth::Node);
+            if depth == ReadDepth::Tree {
+                self.mark_outdated(child_path(root, watched), depth);
+            }
+        }
     }
 
     /// Waits for a reply, and handles events meanwhile, because their queue could overflow.
@@ -410,7 +425,9 @@ impl<'a> CacheUpdater<'a> {
             Err(Error::Client(error))
                 if error.kind() == ErrorKind::NoAuth && path != self.spec.root =>
             {
-                self.on_unreadable(path);
+                if self.spec.is_in_scope(path) {
+                    self.on_unreadable(path);
+                }
                 Ok(NodeRead::without_children(None, error.zxid()))
             }
             Err(error) => Err(error),
@@ -444,12 +461,6 @@ impl<'a> CacheUpdater<'a> {
 
         if !is_root || self.spec.scope != CacheScope::Children {
             self.insert(path, node)?;
-        }
-        if let CacheScope::NodeAndChild(name) = self.spec.scope
-            && is_root
-            && depth == ReadDepth::Tree
-        {
-            self.mark_outdated(child_path(path, name), depth);
         }
         self.on_children_read(path, read.children).await
     }
@@ -558,7 +569,7 @@ impl CacheSpec {
         let is_selected = match self.scope {
             CacheScope::Node => below_root.is_empty(),
             CacheScope::Children => !below_root.contains('/'),
-            CacheScope::NodeAndChild(name) => below_root.is_empty() || below_root == name,
+            CacheScope::NodeAndChildren { watched, .. } => ["", watched].contains(&below_root),
             CacheScope::Tree => true,
         };
         is_selected
@@ -569,7 +580,7 @@ impl CacheSpec {
     /// Whether the cache contains all children of the znode at `path`.
     fn follows_children_of(&self, path: &str) -> bool {
         match self.scope {
-            CacheScope::Node | CacheScope::NodeAndChild(_) => false,
+            CacheScope::Node | CacheScope::NodeAndChildren { .. } => false,
             CacheScope::Children => path == self.root,
             CacheScope::Tree => true,
         }
@@ -596,15 +607,47 @@ async fn add_watch(zk: &Handle, spec: &CacheSpec) -> Result<CacheEvents> {
         .map(|_| Ok(CacheEvent::Disconnected));
     let watch = zk.watch(&*spec.root);
     let events = match spec.scope {
-        CacheScope::Node => watch.data().await?,
-        _ => watch.recursive().await?,
+        CacheScope::Node => watch.data().await?.boxed(),
+        CacheScope::NodeAndChildren { watched, .. } => {
+            let child = zk.watch(child_path(&spec.root, watched)).data();
+            let (root, child) = try_join(watch.data().into_future(), child.into_future()).await?;
+            stream::select(root, child).boxed()
+        }
+        CacheScope::Children | CacheScope::Tree => watch.recursive().await?.boxed(),
     };
     let events = events.map(|event| Ok(CacheEvent::Watch(event?)));
     Ok(stream::select(disconnects, events).boxed())
 }
 
-async fn read_node(reader: &ChildReader<'_>, path: &str, lists_children: bool) -> Result<NodeRead> {
-    let (node, zxid) = reader.zk.get(path).optional().with_zxid().await?;
+async fn read_batch(
+    reader: &ChildReader<'_>,
+    spec: &CacheSpec,
+    batch: Vec<(String, ReadDepth)>,
+) -> Vec<(String, ReadDepth, Result<NodeRead>)> {
+    let paths = Vec::from_iter(batch.iter().map(|(path, _)| path.clone()));
+    let replies = reader.zk.get_all(&paths).await;
+    let mut reads = Vec::new();
+    for ((path, depth), reply) in batch.into_iter().zip(replies) {
+        reads.push(async move {
+            let lists_children = depth == ReadDepth::Tree && spec.follows_children_of(&path);
+            let read = finish_read(reader, &path, reply, lists_children).await;
+            (path, depth, read)
+        });
+    }
+    join_all(reads).await
+}
+
+async fn finish_read(
+    reader: &ChildReader<'_>,
+    path: &str,
+    reply: NodeReply,
+    lists_children: bool,
+) -> Result<NodeRead> {
+    let (node, zxid) = match reply {
+        Ok((node, zxid)) => (Some(node), zxid),
+        Err(error) if error.kind() == ErrorKind::NoNode => (None, error.zxid()),
+        Err(error) => return Err(error.into()),
+    };
     let listing = match &node {
         // Most reads list nothing. The box keeps their futures small.
         Some(node) if lists_children => Box::pin(reader.read(path, &node.stat)).await,

@@ -27,8 +27,13 @@ pub(crate) enum CacheScope {
     Node,
     /// Its children, without the znode.
     Children,
-    /// The znode and its child with this name.
-    NodeAndChild(&'static str),
+    /// The znode and two of its children. No other znode below it wakes the cache.
+    NodeAndChildren {
+        /// The cache follows this child.
+        watched: &'static str,
+        /// The cache reads this child together with the znode, and omits it if it is unreadable.
+        unwatched: &'static str,
+    },
     /// The znode and all znodes below it.
     Tree,
 }

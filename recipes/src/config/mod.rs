@@ -3,7 +3,9 @@
 //! ```text
 //!  <path>                        the current value, by default as JSON
 //!  <path>/staged                 a value that a share of the clients tries
+//!  <path>/history                where the history last lacked a write
 //!  <path>/history/v-0000000017   each value that was published
+//!  <path>/instances/<name>-<id>  the report of an instance: which value it uses
 //! ```
 //!
 //! One transaction sets the value and creates its revision. Two copies of a large value may exceed
@@ -12,16 +14,31 @@
 
 mod history;
 mod local_file;
+mod options;
+pub(crate) mod report;
 mod revision_id;
+mod rollout;
 mod staged;
 mod store;
 mod store_options;
 mod subscriber;
+mod updater;
 
+pub use options::ConfigOptions;
+pub use report::{ActiveRevision, InstanceReport};
 pub use revision_id::RevisionId;
+pub use rollout::{RolloutError, StagedRevision};
 pub use store::{ConfigStore, Revision};
 pub use store_options::ConfigStoreOptions;
-pub use subscriber::{Config, ConfigOptions, ConfigValues};
+pub use subscriber::{Config, ConfigValues};
+
+use crate::cache::znode_cache::CacheScope;
 
 const STAGED_NODE: &str = "staged";
 const HISTORY_NODE: &str = "history";
+
+/// The znodes that a client follows. The history's directory gives it the number of the value.
+const CACHE_SCOPE: CacheScope = CacheScope::NodeAndChildren {
+    watched: STAGED_NODE,
+    unwatched: HISTORY_NODE,
+};

@@ -10,7 +10,10 @@ use std::str::FromStr;
 
 use zk_client::Stat;
 
+use super::STAGED_NODE;
+use crate::cache::znode_cache::Snapshot;
 use crate::error::{Error, Result};
+use crate::layout::child_path;
 use crate::support::arguments::invalid_argument;
 
 /// Identifies the revision that an editor has read, for
@@ -28,6 +31,12 @@ impl RevisionId {
         let value = value.filter(|stat| stat.version != 0 || stat.data_length != 0);
         let zxids = value.into_iter().chain(staged).map(|stat| stat.mzxid.0);
         Self(zxids.max().unwrap_or(0))
+    }
+
+    /// The id of the configuration at `path` in a copy of its znodes.
+    pub(super) fn from_snapshot(snapshot: &Snapshot, path: &str) -> Self {
+        let stat = |path: &str| snapshot.get(path).map(|node| node.stat());
+        Self::from_stats(stat(path), stat(&child_path(path, STAGED_NODE)))
     }
 }
 

@@ -53,7 +53,7 @@ impl StagedValue {
         if let Ok(BinaryRecord { share, base64 }) = serde_json::from_slice(json) {
             let data = BASE64_STANDARD.decode(base64);
             let data = data
-                .map_err(|error| CodecError::new(error.to_string()))?
+                .map_err(|_| CodecError::new("the field base64 is not valid base64"))?
                 .into();
             return Ok(Self { share, data });
         }

@@ -9,14 +9,19 @@
 //! from the next. Therefore each transaction that ends a rollout also writes the value. A
 //! concurrent promotion checks the version of the value, so it fails if its rollout has ended.
 
+use std::fmt;
+use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::try_join3;
 use tracing::warn;
-use zk_client::__private::{AclRule, has_same_readers};
+use zk_client::__private::{AclRule, has_same_readers, pipeline};
+use zk_client::ops::Pending;
 use zk_client::{AsHandle, Codec, CodecError, Decoder, ErrorKind, Handle, Json, Node, Stat, Txn};
 
-use super::history::RevisionHistory;
+use super::history::{GapRecord, RevisionHistory};
 use super::staged::StagedValue;
 use super::store_options::ValueCheck;
 use super::{ConfigStoreOptions, RevisionId, STAGED_NODE};
@@ -25,6 +30,7 @@ use crate::layout::child_path;
 use crate::support::arguments::{check_path, check_share};
 use crate::support::attempts::RetryExt;
 use crate::support::clock::from_unix_ms;
+use crate::support::early_read::EarlyRead;
 use crate::support::stale_reads::sync_unless_read_only;
 
 /// The number of revisions that the history keeps.
@@ -55,9 +61,9 @@ const INLINE_REVISION_BYTES_MAX: usize = 16 << 10;
 /// The history keeps the last 100 values that a store has published. It lacks values that a client
 /// has written directly to the znode.
 ///
-/// [`publish`](Self::publish) and [`publish_if`](Self::publish_if) write only the fields of `T`.
-/// [`rollback`](Self::rollback) and [`promote`](Self::promote) copy the bytes, so they keep fields
-/// that `T` does not have.
+/// [`publish`](Self::publish) and [`stage`](Self::stage) write a whole value, with only the fields
+/// of `T`. [`publish_if`](Self::publish_if) [keeps the fields](Json#updates) that `T` does not
+/// have. So do [`rollback`](Self::rollback) and [`promote`](Self::promote), which copy the bytes.
 ///
 /// A store with a [check](ConfigStoreOptions::check) refuses to write an invalid value, but can
 /// still read one.
@@ -72,17 +78,38 @@ const INLINE_REVISION_BYTES_MAX: usize = 16 << 10;
 /// ```text
 /// <path>                        the current value, by default as plain JSON
 /// <path>/staged                 the staged value and its share
+/// <path>/history                where the history last lacked a write, if it ever did
 /// <path>/history/v-<sequence>   each published value
+/// <path>/instances/<name>-<id>  the report of each instance that has `report_as`
 /// ```
 ///
 /// # Cost
-/// Each publication lists the history, which has at most 100 names.
+/// A publication takes three round trips, and up to five more if the new or the old value exceeds
+/// 16 KiB. It lists the history, which has at most 100 names. [`history`](Self::history) takes
+/// three round trips.
 #[derive(Debug)]
 pub struct ConfigStore<T, C = Json> {
-    zk: Handle,
-    path: String,
-    codec: C,
+    pub(super) zk: Handle,
+    pub(super) path: String,
+    pub(super) codec: C,
     check: Option<ValueCheck<T>>,
+    last_write: Mutex<Option<OwnWrite>>,
+}
+
+/// What a store has last written. A wait for the instances must not succeed for another value.
+#[derive(Clone)]
+pub(super) enum OwnWrite {
+    Published(Bytes),
+    /// The data of the staged znode.
+    Staged(Bytes),
+    Withdrawn,
+}
+
+/// The value may be a secret.
+impl fmt::Debug for OwnWrite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("OwnWrite")
+    }
 }
 
 /// A value that was published.
@@ -115,6 +142,7 @@ impl<T, C: Clone> Clone for ConfigStore<T, C> {
             path: self.path.clone(),
             codec: self.codec.clone(),
             check: self.check.clone(),
+            last_write: Mutex::default(),
         }
     }
 }
@@ -141,10 +169,11 @@ impl<T, C> ConfigStore<T, C> {
             zk: zk
                 .as_handle()
                 .retrying()
-                .for_recipe(&path, AclRule::Records),
+                .for_recipe(&path, AclRule::Private),
             path,
             codec,
             check,
+            last_write: Mutex::default(),
         }
     }
 
@@ -161,13 +190,15 @@ impl<T, C> ConfigStore<T, C> {
     where
         C: Codec<T>,
     {
-        self.publish_data(&self.codec.encode(value)?, None).await
+        self.publish_data(&self.codec.encode(value)?).await
     }
 
     /// Like [`publish`](Self::publish), but only if the configuration still has this revision. So
     /// an editor cannot overwrite a value, or end a rollout, that another editor has written since
     /// the read. The command `zk config get --revision` prints the revision for
     /// `zk config set --if-revision`.
+    ///
+    /// The value keeps the published fields that `T` does not know.
     ///
     /// If another client stages a value during this call, both calls can succeed. The rollout then
     /// counts as the later write, and continues. If the path is deleted and created again during
@@ -193,8 +224,28 @@ impl<T, C> ConfigStore<T, C> {
     where
         C: Codec<T>,
     {
-        self.publish_data(&self.codec.encode(value)?, Some(revision))
-            .await
+        let _turn = self.zk.wait_for_write_turn(&self.path).await;
+        loop {
+            let read_value = || self.zk.get(&*self.path).optional();
+            let read_staged = || self.zk.exists(self.staged_path()).into_future();
+            let (current, staged) = self.read_for_write(read_value, read_staged).await?;
+            let stat = current.as_ref().map(|node| node.stat);
+            if RevisionId::from_stats(stat.as_ref(), staged.as_ref()) != revision {
+                return Err(Error::Conflict {
+                    path: self.path.clone(),
+                });
+            }
+
+            let data = match current.filter(|node| !node.data.is_empty()) {
+                Some(current) => self.codec.encode_update(&current.data, value)?,
+                None => self.codec.encode(value)?,
+            };
+            self.check_data(&data)?;
+            let is_published = self.try_replace(&data, stat, staged).await?;
+            if is_published {
+                return Ok(());
+            }
+        }
     }
 
     /// Reads the current value. Returns `None` if no value has been published.
@@ -241,9 +292,13 @@ impl<T, C> ConfigStore<T, C> {
     {
         check_path(&self.path)?;
         sync_unless_read_only(&self.zk, &self.path).await?;
+        let numbers = self.revisions().list().await?.unwrap_or_default();
+        let revisions = self.revisions();
+        let read = |number| async move { (number, revisions.read(number).await) };
+        let mut reads = pipeline(numbers.into_iter().map(read));
         let mut history = Vec::new();
-        for number in self.revisions().list().await?.unwrap_or_default() {
-            match self.revisions().read(number).await {
+        while let Some((number, read)) = reads.next().await {
+            match read {
                 Ok(node) => history.push(Revision {
                     number,
                     time: from_unix_ms(node.stat.ctime),
@@ -271,7 +326,7 @@ impl<T, C> ConfigStore<T, C> {
     {
         self.sync().await?;
         let data = self.revisions().read(number).await?.data;
-        self.publish_data(&data, None).await
+        self.publish_data(&data).await
     }
 
     /// Begins a staged rollout. The given share of the clients, from 0 to 1, uses the value, and
@@ -296,6 +351,7 @@ impl<T, C> ConfigStore<T, C> {
         loop {
             let is_written = self.try_stage(&data).await?;
             if is_written {
+                self.record_write(OwnWrite::Staged(data));
                 return Ok(());
             }
         }
@@ -312,17 +368,15 @@ impl<T, C> ConfigStore<T, C> {
     {
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
-            self.sync().await?;
-            // Read the value before the staged znode. If the rollout ends after this read, the
-            // version of the value changes, and the transaction fails.
-            let current = self.zk.get(&*self.path).await?.stat;
-            let node = self.zk.get(self.staged_path()).await?;
+            let read_value = || self.zk.get(&*self.path).into_future();
+            let read_staged = || self.zk.get(self.staged_path()).into_future();
+            let (current, node) = self.read_for_write(read_value, read_staged).await?;
             let staged = StagedValue::decode(&node.data)?;
             self.check_data(&staged.data)?;
 
             let delete = self.zk.delete(self.staged_path());
             let txn = self.zk.txn().op(delete.version(node.stat.version));
-            let is_published = self.try_publish(txn, &staged.data, &current).await?;
+            let is_published = self.try_publish(txn, &staged.data, &current.stat).await?;
             if is_published {
                 return Ok(());
             }
@@ -343,7 +397,18 @@ impl<T, C> ConfigStore<T, C> {
                 break;
             }
         }
+        self.record_write(OwnWrite::Withdrawn);
         Ok(())
+    }
+
+    pub(super) fn last_write(&self) -> Option<OwnWrite> {
+        let last_write = self.last_write.lock();
+        last_write.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn record_write(&self, write: OwnWrite) {
+        let last_write = self.last_write.lock();
+        *last_write.unwrap_or_else(PoisonError::into_inner) = Some(write);
     }
 
     fn decode_value(&self, node: Option<Node>) -> Result<Option<T>>
@@ -371,38 +436,57 @@ impl<T, C> ConfigStore<T, C> {
         }
     }
 
-    async fn publish_data(&self, data: &[u8], expected: Option<RevisionId>) -> Result<()>
+    async fn publish_data(&self, data: &[u8]) -> Result<()>
     where
         C: Decoder<T>,
     {
         self.check_data(data)?;
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
-            self.sync().await?;
-            // Read the value before the staged znode. If the rollout ends after this read, the
-            // version of the value changes, and the transaction fails.
-            let current = self.zk.exists(&*self.path).await?;
-            let staged = self.zk.exists(self.staged_path()).await?;
-            let revision = RevisionId::from_stats(current.as_ref(), staged.as_ref());
-            if expected.is_some_and(|expected| expected != revision) {
-                return Err(Error::Conflict {
-                    path: self.path.clone(),
-                });
-            }
-            let Some(current) = current else {
-                self.zk.ensure(&*self.path).await?;
-                continue;
-            };
-
-            let mut txn = self.zk.txn();
-            if let Some(staged) = staged {
-                txn = txn.op(self.zk.delete(self.staged_path()).version(staged.version));
-            }
-            let is_published = self.try_publish(txn, data, &current).await?;
+            let read_value = || self.zk.exists(&*self.path).into_future();
+            let read_staged = || self.zk.exists(self.staged_path()).into_future();
+            let (current, staged) = self.read_for_write(read_value, read_staged).await?;
+            let is_published = self.try_replace(data, current, staged).await?;
             if is_published {
                 return Ok(());
             }
         }
+    }
+
+    /// Sends a sync and the two reads in one round trip. The value is read before the staged znode.
+    /// If the rollout ends after that, the version of the value changes, and the write fails.
+    pub(super) async fn read_for_write<V: Send + 'static, S: Send + 'static>(
+        &self,
+        read_value: impl Fn() -> Pending<V>,
+        read_staged: impl Fn() -> Pending<S>,
+    ) -> Result<(V, S)> {
+        check_path(&self.path)?;
+        let sync = self.zk.sync(&*self.path).into_future();
+        let value = EarlyRead::send(read_value);
+        let staged = EarlyRead::send(read_staged);
+        let ((), zxid) = sync.with_zxid().await?;
+        let (value, zxid) = value.finish_after(zxid).await?;
+        let (staged, _) = staged.finish_after(zxid).await?;
+        Ok((value, staged))
+    }
+
+    /// Replaces the value and ends the rollout, if their znodes still have these Stats. Returns
+    /// `false` if the caller must try again.
+    async fn try_replace(
+        &self,
+        data: &[u8],
+        current: Option<Stat>,
+        staged: Option<Stat>,
+    ) -> Result<bool> {
+        let Some(current) = current else {
+            self.zk.ensure(&*self.path).await?;
+            return Ok(false);
+        };
+        let mut txn = self.zk.txn();
+        if let Some(staged) = staged {
+            txn = txn.op(self.zk.delete(self.staged_path()).version(staged.version));
+        }
+        self.try_publish(txn, data, &current).await
     }
 
     /// Writes the staged znode for the readers of the value. Returns `false` after a conflict.
@@ -449,13 +533,20 @@ impl<T, C> ConfigStore<T, C> {
     /// Returns `false` if the caller must try again.
     async fn try_publish(&self, txn: Txn, data: &[u8], current: &Stat) -> Result<bool> {
         let txn = txn.op(self.zk.set(&*self.path, data).version(current.version));
-        let refusal = match self
-            .try_commit_with_revision(txn.clone(), data, current)
-            .await
-        {
-            Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => error,
-            result => return result,
+        let with_revision = self.try_commit_with_revision(txn.clone(), data, current);
+        let is_published = match with_revision.await {
+            Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {
+                self.try_commit_without_revision(txn, &error).await?
+            }
+            result => result?,
         };
+        if is_published {
+            self.record_write(OwnWrite::Published(Bytes::copy_from_slice(data)));
+        }
+        Ok(is_published)
+    }
+
+    async fn try_commit_without_revision(&self, txn: Txn, refusal: &Error) -> Result<bool> {
         let is_published = try_commit(txn).await?;
         if is_published {
             warn!(
@@ -473,28 +564,36 @@ impl<T, C> ConfigStore<T, C> {
         data: &[u8],
         current: &Stat,
     ) -> Result<bool> {
-        let Some(revisions) = self.revisions().complete().await? else {
+        let history = self.revisions();
+        let list = async {
+            // Only the revision of a large value can still be empty.
+            match current.data_length.unsigned_abs() as usize > INLINE_REVISION_BYTES_MAX {
+                true => history.complete().await,
+                false => history.list().await,
+            }
+        };
+        let derive_acl = async { Ok(self.zk.with_derived_acl().await?) };
+        let read = try_join3(list, history.read_directory(), derive_acl).await?;
+        let (Some(revisions), Some(directory), zk) = read else {
             // This persistent child also keeps the servers from deleting a path that is a
             // container.
             self.zk.ensure(self.revisions().directory()).await?;
             return Ok(false);
         };
 
-        if current.data_length == 0 && !revisions.is_empty() {
-            // The value was deleted. This write keeps clients from starting with its revisions.
-            txn = txn.set(self.revisions().directory(), "");
-        }
+        let newest = revisions.last().copied();
+        let gap = history.find_gap(current, &directory, newest).await?;
 
         let is_inline = data.len() <= INLINE_REVISION_BYTES_MAX;
         let prefix = self.revisions().revision_prefix();
-        let zk = self.zk.with_derived_acl().await?;
         let revision = zk.create(prefix, if is_inline { data } else { &[] });
         let excess = revisions.len().saturating_sub(REVISIONS_MAX - 1);
         for number in revisions.into_iter().take(excess.min(REVISIONS_MAX)) {
             txn = txn.delete(self.revisions().revision_path(number));
         }
 
-        let is_published = try_commit(txn.op(revision.sequential())).await?;
+        let txn = txn.op(revision.sequential());
+        let is_published = self.try_commit_with_gap(txn, gap).await?;
         if is_published && !is_inline {
             let completed = self.revisions().complete().await;
             if let Err(error) = completed {
@@ -502,6 +601,19 @@ impl<T, C> ConfigStore<T, C> {
             }
         }
         Ok(is_published)
+    }
+
+    /// Commits `txn`, and records the gap unless the publisher may not write the history's
+    /// directory. Readers then see that the record is outdated.
+    async fn try_commit_with_gap(&self, txn: Txn, gap: Option<GapRecord>) -> Result<bool> {
+        if let Some(gap) = gap {
+            let with_gap = txn.clone().set(self.revisions().directory(), gap.encode());
+            match try_commit(with_gap).await {
+                Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {}
+                is_published => return is_published,
+            }
+        }
+        try_commit(txn).await
     }
 
     async fn is_staged(&self) -> Result<bool> {
@@ -523,7 +635,7 @@ impl<T, C> ConfigStore<T, C> {
         }
     }
 
-    fn staged_path(&self) -> String {
+    pub(super) fn staged_path(&self) -> String {
         child_path(&self.path, STAGED_NODE)
     }
 }

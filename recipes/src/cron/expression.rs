@@ -21,6 +21,9 @@ const FIELDS: [(&str, &str); 6] = [
     ("day of week", "0 to 7, SUN to SAT, *, a range or a list"),
 ];
 
+/// The number of values of each field.
+const STEPS_MAX: [u32; 6] = [60, 60, 24, 31, 12, 7];
+
 /// A cron expression that matches some date, and its zone.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct CronExpression {
@@ -34,6 +37,10 @@ pub(super) struct CronExpression {
 impl CronExpression {
     pub(super) fn parse(text: &str, zone_name: &str) -> Result<Self> {
         let fields = Vec::from_iter(text.split_whitespace());
+        if let Some(prefix) = fields.first().filter(|first| first.contains("TZ=")) {
+            let expected = "only the fields; give the zone separately, with --zone for zk cron";
+            return Err(invalid_argument("prefix", prefix, expected));
+        }
         let zone = find_zone(zone_name)?;
         let expression = Self {
             text: fields.join(" "),
@@ -41,6 +48,8 @@ impl CronExpression {
             cron: parse_fields(&fields).ok_or_else(|| invalid_field(&fields))?,
             zone,
         };
+        check_steps(&fields)?;
+        check_days(&fields)?;
         // An expression has no year, so one that matches once matches again.
         if expression.next_after(SystemTime::UNIX_EPOCH).is_none() {
             let expected = "a day that exists in one of the months";
@@ -68,6 +77,52 @@ fn parse_fields(fields: &[&str]) -> Option<Cron> {
     parser.build().parse(&fields.join(" ")).ok()
 }
 
+/// A step begins again in each hour or day. So `*/90` in the minutes would mean hourly.
+fn check_steps(fields: &[&str]) -> Result<()> {
+    let from_last = fields.iter().rev().zip(FIELDS.iter().zip(STEPS_MAX).rev());
+    for (field, ((name, _), step_max)) in from_last {
+        let mut steps = field.split(',').filter_map(|part| part.split_once('/'));
+        if steps.any(|(_, step)| step.parse().is_ok_and(|step: u32| step > step_max)) {
+            let expected = "a step that fits into the field; for a longer period, use \
+                            Schedule::every, or @every with zk cron";
+            return Err(invalid_argument(name, field, expected));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses the days that other schedulers read differently.
+fn check_days(fields: &[&str]) -> Result<()> {
+    let [.., day, _month, weekday] = *fields else {
+        return Ok(());
+    };
+    // Quartz counts the days of the week from Sunday as 1, and cron(8) from Monday as 1.
+    let mut weekdays = weekday
+        .split(',')
+        .filter_map(|part| part.split(['#', '/']).next());
+    if day == "?" && weekdays.any(|days| days.contains(|digit: char| digit.is_ascii_digit())) {
+        let expected =
+            "the name of the day, such as MON, because Quartz numbers the days differently";
+        return Err(invalid_argument("day of week", weekday, expected));
+    }
+
+    // For cron(8), both fields must match if one begins with `*`. For Kubernetes, one suffices.
+    let restricts_both = [day, weekday]
+        .iter()
+        .all(|field| !matches!(*field, "*" | "?"));
+    let has_star = day.starts_with('*') || weekday.starts_with('*');
+    if restricts_both && has_star && !weekday.starts_with('+') {
+        let expected = "a range in place of the * if either field suffices, as in 1-31/2 * MON, or \
+                        a + before the day of week if both must match, as in */2 * +MON";
+        return Err(invalid_argument(
+            "days",
+            format!("{day} and {weekday}"),
+            expected,
+        ));
+    }
+    Ok(())
+}
+
 /// Finds the field that the parser rejects, because its errors do not name one.
 fn invalid_field(fields: &[&str]) -> Error {
     if let 5 | 6 = fields.len() {
@@ -91,4 +146,44 @@ fn find_zone(name: &str) -> Result<TimeZone> {
         let expected = "the name of a time zone, such as Europe/Berlin or UTC";
         invalid_argument("zone", name, expected)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expression_that_other_schedulers_read_differently_is_refused_with_the_remedy() {
+        for (text, remedy) in [
+            ("*/90 * * * *", "@every"),
+            ("0 0,1-23/36 * * *", "@every"),
+            ("*/61 * * * * *", "@every"),
+            ("0 0 12 ? * 2", "name of the day"),
+            ("0 0 12 ? * 6#3", "name of the day"),
+            ("0 0 */2 * MON", "*/2 * +MON"),
+            ("0 0 1 * */2", "1-31/2 * MON"),
+            ("CRON_TZ=Asia/Shanghai 30 2 * * *", "--zone"),
+        ] {
+            let error = CronExpression::parse(text, "UTC").unwrap_err().to_string();
+            assert!(error.contains(remedy), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn the_unambiguous_spellings_give_their_days() {
+        // 1970 began with a Thursday.
+        for (text, days_after_new_year) in [
+            ("0 0 1-31/2 * MON", 2),
+            ("0 0 */2 * +MON", 4),
+            ("0 0 0 ? * FRI#2", 8),
+            ("0 0 0 */2 * ?", 2),
+            ("*/60 */24 * * 5", 1),
+            ("@daily", 1),
+        ] {
+            let expression = CronExpression::parse(text, "UTC").unwrap();
+            let expected = std::time::Duration::from_secs(days_after_new_year * 86_400);
+            let next = expression.next_after(SystemTime::UNIX_EPOCH);
+            assert_eq!(next, Some(SystemTime::UNIX_EPOCH + expected), "{text}");
+        }
+    }
 }

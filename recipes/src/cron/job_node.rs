@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use tokio::time::Instant;
 use zk_client::ops::TxnOp;
 use zk_client::{CodecError, ErrorKind, Handle, Stat, TxnResult};
@@ -25,7 +26,7 @@ pub(super) struct JobNode {
     /// an operator's edit of the job's znode does not break the fence.
     pub(super) leader_version: i32,
     /// The JSON of the status. It keeps the fields that newer versions have added.
-    data: Vec<u8>,
+    data: Bytes,
     /// When the reply to the write has arrived.
     written_at: Instant,
 }
@@ -33,27 +34,36 @@ pub(super) struct JobNode {
 impl JobNode {
     /// Changes the status, if `leader` still leads. After a lost reply, `change` is applied to its
     /// own result, so it must be idempotent.
+    ///
+    /// `last` is this leader's last write. It saves the read, unless the znode has changed since.
     pub(super) async fn write(
         job: &CronJob,
         leader: &Term,
+        mut last: Option<&Self>,
         change: impl Fn(&mut CronStatus),
     ) -> Result<Self> {
-        let (zk, path) = (&job.zk.until_answered(), &*job.path);
-        repeat(zk, || async {
-            let old = zk.get(path).optional().await?;
-            // The election is below the job's znode, so if that znode is gone, the leadership is
-            // too.
-            let old = old.ok_or_else(|| leader.rejected_write_loss())?;
-            let old_status = decode_status(path, &old.data)?.unwrap_or_default();
+        let (zk, path, change) = (&job.zk.until_answered(), &*job.path, &change);
+        let attempt = |last: Option<(Bytes, i32)>| async move {
+            let (old_data, version) = match last {
+                Some(last) => last,
+                None => {
+                    let old = zk.get(path).optional().await?;
+                    // The election is below the job's znode, so if that znode is gone, the
+                    // leadership is too.
+                    let old = old.ok_or_else(|| leader.rejected_write_loss())?;
+                    (old.data, old.stat.version)
+                }
+            };
+            let old_status = decode_status(path, &old_data)?.unwrap_or_default();
             let mut status = old_status.clone();
             change(&mut status);
             let data = if status == old_status {
-                old.data.to_vec()
+                old_data
             } else {
-                encode_status(&old.data, &old_status, &status)?
+                encode_status(&old_data, &old_status, &status)?.into()
             };
 
-            let set = zk.set(path, &*data).version(old.stat.version);
+            let set = zk.set(path, &data).version(version);
             let txn = zk.txn().op(set).set(leader.path(), &*job.host);
             match txn.await.as_deref() {
                 Ok([TxnResult::Set(stat), TxnResult::Set(leader_stat)]) => {
@@ -73,8 +83,9 @@ impl JobNode {
                     _ => Err(error.clone().into()),
                 },
             }
-        })
-        .await
+        };
+        let to_content = |last: &Self| (last.data.clone(), last.stat.version);
+        repeat(zk, || attempt(last.take().map(to_content))).await
     }
 
     /// Prepares a write for a transaction. It fails if the znode has changed.
@@ -110,6 +121,7 @@ pub(super) fn decode_status(path: &str, data: &[u8]) -> Result<Option<CronStatus
         return Ok(None);
     }
     serde_json::from_slice(data).map_err(|error| {
+        let error = zk_client::__private::describe_json_error(&error);
         let message = format!(
             "{path} does not contain the status of a cron job ({error}); choose another path, or \
              reset the job with: zk set {path} ''"

@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The elected instance records each attempt before it begins, and its result afterwards. So the
-//! next leader continues where the last one has stopped. No instance reads its own time of day
-//! (ADR 38).
+//! next leader continues where the last one has stopped. An instance's own time of day only
+//! confirms a correction of the ensemble's clock (ADR 38).
 
 #[cfg(feature = "cron")]
 mod expression;
@@ -117,8 +117,14 @@ impl CronOptions {
 /// # Clocks
 /// Only the clock of the servers counts, so the clocks of the instances may be wrong. While the
 /// servers' clock is behind, the job reads it every 30 s, and so continues soon after the clock is
-/// corrected. If the servers' clock was ahead, the job has recorded a next time that is too far in
-/// the future. It waits for that time, and logs a warning. `zk set PATH ''` resets the job.
+/// corrected. It repeats no run meanwhile.
+///
+/// If the servers' clock was ahead, the job has recorded a next time that is too far in the future.
+/// As in cron(8), a step back of more than three hours is a correction: the schedule continues from
+/// the present, and the times that have run too early run again when they are due. The clock of the
+/// elected instance must confirm the servers' clock, to within five minutes. Otherwise, and after a
+/// shorter step, the job logs a warning and waits for the recorded time.
+/// `zk set PATH ''` resets the job.
 ///
 /// # Changing the schedule
 /// During a deployment, instances with different schedules can run side by side. The schedule of

@@ -57,7 +57,10 @@ impl Schedule {
     /// field before them is the second. A field is a number, a name such as `MON`, `*`, an
     /// ascending range, a list or a step. `L` is the last day of a month, `FRI#2` is its second
     /// Friday, and `@daily` means `0 0 * * *`. If neither the day of month nor the day of week is
-    /// `*`, a day needs to match only one of them.
+    /// `*`, a day needs to match only one of them. With a `+` before the day of week, both must.
+    ///
+    /// This refuses what other schedulers read differently: a step beyond its field such as `*/90`,
+    /// a numeric day of week after Quartz's `?`, and `*/2` in one of two restricted day fields.
     ///
     /// On the days on which daylight saving time begins or ends, a fixed time such as `30 2` or
     /// `30 2,14` is due once. If the clocks skip that time, it is due at the end of the missing

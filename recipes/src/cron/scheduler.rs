@@ -28,7 +28,7 @@ use tracing::{Instrument, Span, error, info_span, warn, warn_span};
 use zk_client::{Handle, Parents};
 
 use super::job_node::JobNode;
-use super::status::{CronStatus, DueAttempt};
+use super::status::{CLOCK_STEP_MAX, CronStatus, DueAttempt};
 use super::{CronJob, CronRun, RunResult};
 use crate::election::{ElectionOptions, LeaderGuard, LeaderLatch};
 use crate::error::{Error, LossReason, Result};
@@ -40,7 +40,7 @@ use crate::layout::{CRON_ELECTION, child_path};
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
 use crate::support::attempts::{RetryExt, TaskBackoff};
-use crate::support::clock::now;
+use crate::support::clock::{now, wall_clock_now};
 use crate::support::task::on_task_failure;
 
 /// The clocks of two servers may differ by this much without a warning.
@@ -100,8 +100,8 @@ where
 
     let wait = || leader.term.try_run(leader.wait_for_due_attempt()).boxed();
     while let Some(next) = shutdown.token.run_until_cancelled(wait()).await {
-        let (due, status) = next?;
-        let begin = leader.write(|stored| stored.clone_from(&status));
+        let (due, status, last) = next?;
+        let begin = leader.write_after(Some(&last), |stored| stored.clone_from(&status));
         let node = begin.boxed().await?;
         if shutdown.token.is_cancelled() {
             // The signal has come during the write. A handler would get a grace of its own now.
@@ -145,26 +145,37 @@ impl ElectedInstance {
     }
 
     async fn write(&self, change: impl Fn(&mut CronStatus)) -> Result<JobNode> {
-        let node = JobNode::write(&self.job, &self.term, change).await?;
+        self.write_after(None, change).await
+    }
+
+    /// Like [`write`](Self::write), without a read if the znode is still as `last` has left it.
+    async fn write_after(
+        &self,
+        last: Option<&JobNode>,
+        change: impl Fn(&mut CronStatus),
+    ) -> Result<JobNode> {
+        let node = JobNode::write(&self.job, &self.term, last, change).await?;
         if let Some(time) = node.status.last_success {
             record_last_success(&self.job.path, time);
         }
         Ok(node)
     }
 
-    /// Returns the next attempt when it is due, and the status that shows it as running.
-    async fn wait_for_due_attempt(&self) -> Result<(DueAttempt, CronStatus)> {
+    /// Returns the next attempt when it is due, the status that shows it as running, and the last
+    /// write.
+    async fn wait_for_due_attempt(&self) -> Result<(DueAttempt, CronStatus, JobNode)> {
         let job = &self.job;
         // This write only reads the clock.
-        let read_clock = || self.write(|_| {});
-        let first = read_clock().await?;
+        let first = self.write(|_| {}).await?;
         let mut node = first.clone();
         let mut has_warned = false;
         loop {
             let mut status = node.status.clone();
             if let Some(due) = status.advance(&job.schedule, &job.options, &job.host, node.time()) {
-                return Ok((due, status));
+                return Ok((due, status, node));
             }
+            let own_time = wall_clock_now();
+            status.follow_clock_correction(&job.schedule, node.time(), own_time);
             if status != node.status {
                 node = self.write(|stored| stored.clone_from(&status)).await?;
             }
@@ -180,16 +191,17 @@ impl ElectedInstance {
                 time.duration_since(node.time()).unwrap_or_default()
             });
             let has_clock_gone_back = node.time() + SERVER_SKEW_MAX < first.time() + first.age();
-            if distant_time.is_some() || has_clock_gone_back {
+            let may_clock_be_ahead = node.time() > own_time + CLOCK_STEP_MAX;
+            if distant_time.is_some() || has_clock_gone_back || may_clock_be_ahead {
                 // No event reports the correction of a clock.
                 left = left.min(CLOCK_POLL_INTERVAL);
             }
-            tokio::select! {
+            let last = tokio::select! {
                 biased;
-                () = sleep(left) => {}
-                changed = node.wait_for_change(&self.zk) => changed?,
-            }
-            node = read_clock().await?;
+                () = sleep(left) => Some(&node),
+                changed = node.wait_for_change(&self.zk) => changed.map(|()| None)?,
+            };
+            node = self.write_after(last, |_| {}).await?;
         }
     }
 
@@ -205,7 +217,8 @@ impl ElectedInstance {
             next_time = %format_rfc3339(next_time),
             ensemble_time = %format_rfc3339(node.time()),
             "the job is ahead of the servers' clock, which is or was wrong, so it leaves out \
-             times; if the clock is right now, reset the job with: zk set {} ''",
+             times; check the clocks of the servers and of this host; if the servers' clock is \
+             right, and times may run again, reset the job with: zk set {} ''",
             self.job.path,
         );
     }

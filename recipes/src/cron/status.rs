@@ -4,7 +4,7 @@
 use std::time::{Duration, SystemTime};
 
 use humantime::format_rfc3339;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use tracing::{info, warn};
 
 use super::{CronOptions, Schedule};
@@ -13,6 +13,13 @@ use crate::support::arguments::DURATION_MAX;
 use crate::support::attempts::exponential_backoff;
 
 const BACKOFF_MAX: Duration = Duration::from_secs(3600);
+
+/// A clock that has gone back by more than this was corrected, as in cron(8). After a shorter step,
+/// the job waits, so that it repeats no time.
+pub(super) const CLOCK_STEP_MAX: Duration = Duration::from_secs(3 * 3600);
+
+/// An instance's clock confirms the ensemble's if they differ by at most this.
+const CONFIRMING_SKEW_MAX: Duration = Duration::from_secs(300);
 
 /// Limits the size of the znode.
 const ERROR_CHARS_MAX: usize = 500;
@@ -36,6 +43,7 @@ pub struct CronStatus {
     #[serde(default, with = "humantime_serde")]
     pub next_time: Option<SystemTime>,
     /// The run that has begun last.
+    #[serde(default, deserialize_with = "read_last_run")]
     pub last_run: Option<LastRun>,
     /// When a run has last ended with success.
     #[serde(default, with = "humantime_serde")]
@@ -74,6 +82,25 @@ pub struct LastRun {
     /// failed, so the retry has the same number.
     #[serde(default)]
     postponed: bool,
+    /// The first format has no `postponed`. Its `attempt` counts each call of the handler, and this
+    /// field counts the calls that were postponed. We write both fields, so that instances of each
+    /// format continue a run with the right number of attempts.
+    #[serde(default)]
+    interruptions: u32,
+}
+
+/// Reads a run of any format.
+fn read_last_run<'de, D: Deserializer<'de>>(json: D) -> Result<Option<LastRun>, D::Error> {
+    let mut last_run = Option::<LastRun>::deserialize(json)?;
+    if let Some(run) = &mut last_run
+        && !run.postponed
+        && run.interruptions > 0
+    {
+        let counted_attempts = run.attempt.saturating_sub(run.interruptions);
+        run.attempt = counted_attempts.max(1);
+        run.set_postponed(counted_attempts == 0);
+    }
+    Ok(last_run)
 }
 
 /// The state of a [`LastRun`].
@@ -130,6 +157,36 @@ impl CronStatus {
         Some(due)
     }
 
+    /// Continues the schedule from the present if the ensemble's clock was far ahead. The ensemble
+    /// alone cannot show whether its clock was wrong before the step or is wrong now. So the clock
+    /// of this instance, which shows `own_now`, must agree.
+    pub(super) fn follow_clock_correction(
+        &mut self,
+        schedule: &Schedule,
+        now: SystemTime,
+        own_now: SystemTime,
+    ) {
+        let (earlier, later) = (now.min(own_now), now.max(own_now));
+        let horizon = later + CLOCK_STEP_MAX;
+        let (Some(recorded), Some(expected)) = (self.next_time, schedule.next_after(horizon))
+        else {
+            return;
+        };
+        if recorded <= expected || earlier + CONFIRMING_SKEW_MAX < later {
+            return;
+        }
+        warn!(
+            recorded_time = %format_rfc3339(recorded),
+            ensemble_time = %format_rfc3339(now),
+            "the servers' clock was ahead, and is corrected; the schedule continues from now"
+        );
+        let last_time = self.last_run.as_ref().map(|run| run.scheduled_at);
+        let last_time = last_time.filter(|time| *time <= horizon).unwrap_or(later);
+        self.next_time = schedule.next_after(last_time.max(later));
+        // A success in the future would silence the alert for a job that fails.
+        self.last_success = self.last_success.map(|time| time.min(now));
+    }
+
     /// The next time at which [`advance`](Self::advance) has something to do.
     pub(super) fn next_event_time(&self) -> Option<SystemTime> {
         let retry_at = self.last_run.as_ref().and_then(|run| run.retry_at);
@@ -156,8 +213,8 @@ impl CronStatus {
     ) {
         if let Some(run) = self.running_attempt() {
             run.duration = duration;
-            run.error = Some(error.to_string().chars().take(ERROR_CHARS_MAX).collect());
-            run.postponed = error.is_snooze();
+            run.error = Some(error.message().chars().take(ERROR_CHARS_MAX).collect());
+            run.set_postponed(error.is_snooze());
             let delay = run.delay_after_failure(error.advice, options);
             run.set_retry(delay.map(|delay| now + delay.min(DURATION_MAX)));
         }
@@ -168,7 +225,7 @@ impl CronStatus {
         if let Some(run) = self.running_attempt() {
             run.duration = Some(duration);
             run.error = Some("a shutdown has interrupted the attempt".to_owned());
-            run.postponed = true;
+            run.set_postponed(true);
             run.set_retry(Some(now));
         }
     }
@@ -250,6 +307,7 @@ impl LastRun {
             error: None,
             retry_at: None,
             postponed: false,
+            interruptions: 0,
         }
     }
 
@@ -273,6 +331,11 @@ impl LastRun {
                 BACKOFF_MAX,
             )),
         }
+    }
+
+    fn set_postponed(&mut self, is_postponed: bool) {
+        self.postponed = is_postponed;
+        self.interruptions = u32::from(is_postponed);
     }
 
     /// Ends an attempt that has not succeeded. Without a retry, the run has failed.

@@ -21,6 +21,7 @@ use serde_json::Value;
 use tracing::warn;
 use zk_client::{AsHandle, Zxid};
 
+use super::host_name::{HostLabels, is_valid_name};
 use super::registry::read_instance;
 use super::share_of;
 use crate::cache::index::{CacheIndex, lock_index};
@@ -30,9 +31,6 @@ use crate::error::Result;
 use crate::layout::ServiceInstance;
 use crate::support::arguments::{check_share, invalid_argument};
 use crate::support::options::options;
-
-/// The maximum length of a label in DNS. A label is the text between two dots of a name.
-const LABEL_BYTES_MAX: usize = 63;
 
 options! {
     /// Options of a [`Ddns`].
@@ -110,9 +108,13 @@ pub enum Record {
 /// | `SRV` for `web.example.com` or `_http._tcp.web.example.com` | their host names and ports |
 /// | `A`, `AAAA` for `host-1.web.example.com` | the address of the instance `host-1` |
 ///
-/// In the host name of an instance, each character of the id that is not a letter or a digit
-/// becomes a hyphen. So the ids `h.1` and `h-1` have the same host name. An `SRV` record has the
-/// instance's `port`, or else its `sslPort`.
+/// Each instance has a host name of its own. An id is its first label if it consists of at most 63
+/// small letters, digits and inner hyphens. Any other id gets hyphens in place of the other
+/// characters, and a hash: `Pay_1` becomes `pay-1-` with 16 hexadecimal digits. The short name
+/// `pay-1` also resolves while it fits only one instance, but no `SRV` record contains it.
+///
+/// An `SRV` record has the instance's `port`, or else its `sslPort`. An instance whose address is
+/// neither an IP address nor a valid host name is left out with a warning.
 ///
 /// The answers come from [a cache](crate::cache), so they can be a moment behind the registry.
 /// Without a connection, the names stay as they are, and they catch up after the reconnect.
@@ -219,7 +221,8 @@ impl Ddns {
         let (service, mut hosts) = names.find_hosts(&name)?;
 
         exclude_unhealthy_hosts(&mut hosts, self.options.max_unhealthy_share);
-        hosts.retain(|host| host.to_record(record_type, service).is_some());
+        let to_record = |host: &DnsHost| names.to_record(host, record_type, service);
+        hosts.retain(|host| to_record(host).is_some());
         if record_type != RecordType::Srv {
             // Only SRV records contain a priority. So other answers contain only the hosts with the
             // best priority.
@@ -231,10 +234,7 @@ impl Ddns {
         // Several instances may have the same address.
         let mut distinct = BTreeSet::new();
         let mut records = Vec::new();
-        for record in hosts
-            .iter()
-            .filter_map(|host| host.to_record(record_type, service))
-        {
+        for record in hosts.into_iter().filter_map(to_record) {
             let is_new = distinct.insert(record.clone());
             if is_new {
                 records.push(record);
@@ -277,7 +277,7 @@ impl CacheIndex for DnsNames {
         let depth_below_service = names.count();
         let hosts = match depth_below_service {
             0 => DnsHost::parse_fixed_addresses(node),
-            1 => DnsHost::parse_instance(node).into_iter().collect(),
+            1 => DnsHost::parse_instance(service, node).into_iter().collect(),
             _ => return,
         };
         self.hosts.insert(key, hosts);
@@ -293,9 +293,8 @@ impl DnsNames {
             }
             let (label, parent) = name.split_once('.')?;
             if !label.starts_with('_') {
-                let mut hosts = self.service_hosts(parent)?;
-                hosts.retain(|host| host.label == label);
-                return (!hosts.is_empty()).then_some((parent, hosts));
+                let host = find_host_by_label(&self.service_hosts(parent)?, label)?;
+                return Some((parent, vec![host]));
             }
             name = parent;
         }
@@ -315,6 +314,34 @@ impl DnsNames {
         let nodes = nodes.take_while(|((service, _), _)| *service == labels);
         Some(nodes.flat_map(|(_, hosts)| hosts).collect())
     }
+
+    /// Returns the record of a type, or `None` if the host has no such record.
+    fn to_record(&self, host: &DnsHost, record_type: RecordType, service: &str) -> Option<Record> {
+        match (record_type, host.address.parse::<IpAddr>()) {
+            (RecordType::A, Ok(IpAddr::V4(address))) => Some(Record::A(address)),
+            (RecordType::Aaaa, Ok(IpAddr::V6(address))) => Some(Record::Aaaa(address)),
+            (RecordType::A | RecordType::Aaaa, _) => None,
+            (RecordType::Srv, address) => Some(Record::Srv {
+                priority: host.priority,
+                weight: host.weight,
+                port: host.port?,
+                target: match address {
+                    Ok(_) => self.choose_host_name(&host.labels, service)?,
+                    Err(_) => host.address.clone(),
+                },
+            }),
+        }
+    }
+
+    /// Returns a valid name that resolves only to this host. A service with the same name would
+    /// hide the host.
+    fn choose_host_name(&self, labels: &HostLabels, service: &str) -> Option<String> {
+        let short = labels.owns_short.then_some(&labels.short);
+        let own_labels = short.into_iter().chain([&labels.hashed]);
+        own_labels
+            .map(|label| format!("{label}.{service}"))
+            .find(|name| is_valid_name(name) && self.service_hosts(name).is_none())
+    }
 }
 
 /// Returns the labels in lower case and from the right, so that longer names follow their parent.
@@ -328,8 +355,7 @@ fn reverse_labels(name: &str) -> Vec<String> {
 /// A host that offers a service.
 #[derive(Debug)]
 struct DnsHost {
-    /// The first label of the host's name.
-    label: String,
+    labels: HostLabels,
     /// An IP address or a host name.
     address: String,
     port: Option<u16>,
@@ -346,16 +372,17 @@ impl DnsHost {
         let text = String::from_utf8_lossy(node.data());
         let parts = text.split([' ', ',', '\n']).filter(|part| !part.is_empty());
         let mut hosts = Vec::new();
-        for part in parts {
+        for (index, part) in parts.enumerate() {
             let Ok(address) = part.parse::<SocketAddr>() else {
                 warn!(
                     path = node.path(),
-                    "ignoring {part:?}, which is not an IP address with a port"
+                    position = index + 1,
+                    "ignoring a fixed address that is not an IP address with a port"
                 );
                 continue;
             };
             hosts.push(Self {
-                label: to_dns_label(part),
+                labels: HostLabels::of_fixed_address(part),
                 address: address.ip().to_string(),
                 port: Some(address.port()),
                 weight: 1,
@@ -367,18 +394,27 @@ impl DnsHost {
         hosts
     }
 
-    /// Parses a registered instance. Returns `None` if it is not in service or has no address.
-    fn parse_instance(node: &CachedNode) -> Option<Self> {
+    /// Parses a registered instance. Returns `None` if it is not in service or has no valid
+    /// address.
+    fn parse_instance(service: &str, node: &CachedNode) -> Option<Self> {
         let instance =
             read_instance(node.path(), node.data()).filter(ServiceInstance::is_in_service)?;
+        let address = instance.address?.trim_matches(['[', ']']).to_owned();
+        if address.parse::<IpAddr>().is_err() && !is_valid_name(&address) {
+            warn!(
+                path = node.path(),
+                "ignoring an instance whose address is no IP address and no valid host name"
+            );
+            return None;
+        }
         let payload = instance.payload.unwrap_or_default();
         let number = |field: &str, default| {
             let number = payload.get(field).and_then(Value::as_u64);
             number.map_or(default, |number| u16::try_from(number).unwrap_or(u16::MAX))
         };
         Some(Self {
-            label: to_dns_label(&instance.id),
-            address: instance.address?.trim_matches(['[', ']']).to_owned(),
+            labels: HostLabels::of_instance(service, node.name(), &instance.id),
+            address,
             port: instance.port.or(instance.ssl_port),
             weight: number("weight", 1),
             priority: number("priority", 0),
@@ -386,35 +422,18 @@ impl DnsHost {
             modified_zxid: node.stat().mzxid,
         })
     }
-
-    /// Returns the record of a type, or `None` if the host has no such record.
-    fn to_record(&self, record_type: RecordType, service: &str) -> Option<Record> {
-        let address = self.address.parse::<IpAddr>();
-        match (record_type, address) {
-            (RecordType::A, Ok(IpAddr::V4(address))) => Some(Record::A(address)),
-            (RecordType::Aaaa, Ok(IpAddr::V6(address))) => Some(Record::Aaaa(address)),
-            (RecordType::A | RecordType::Aaaa, _) => None,
-            (RecordType::Srv, address) => Some(Record::Srv {
-                priority: self.priority,
-                weight: self.weight,
-                port: self.port?,
-                target: match address {
-                    Ok(_) => format!("{}.{service}", self.label),
-                    Err(_) => self.address.clone(),
-                },
-            }),
-        }
-    }
 }
 
-/// Converts an id to a label, which can contain only letters, digits and hyphens.
-fn to_dns_label(id: &str) -> String {
-    let mut label = id.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
-    label.truncate(LABEL_BYTES_MAX);
-    match label.trim_matches('-') {
-        "" => "host".into(),
-        label => label.to_ascii_lowercase(),
+/// Finds the owner of a label, or else the only host that has it as its short label.
+fn find_host_by_label<'a>(hosts: &[&'a DnsHost], label: &str) -> Option<&'a DnsHost> {
+    if let Some(owner) = hosts.iter().find(|host| host.labels.is_own(label)) {
+        return Some(owner);
     }
+    let mut similar = hosts.iter().filter(|host| host.labels.short == label);
+    let first = similar.next()?;
+    // A list of fixed addresses can repeat one.
+    let is_only_host = similar.all(|host| host.labels.hashed == first.labels.hashed);
+    is_only_host.then_some(first)
 }
 
 /// Leaves out unhealthy hosts, beginning with the one that was written last. At least one host

@@ -1,12 +1,15 @@
 //! Service discovery: the instances of a service, the choice among them, and their records in DNS.
 
 mod ddns;
+mod host_name;
 mod provider;
 mod registration;
 mod registry;
 mod strategy;
 #[cfg(feature = "tower")]
 mod tower_discover;
+#[cfg(feature = "tower")]
+mod tower_service;
 
 pub use ddns::{Ddns, DdnsOptions, Record, RecordType};
 pub use provider::{Chosen, Provider, ProviderOptions};
@@ -18,6 +21,8 @@ pub use strategy::{
 };
 #[cfg(feature = "tower")]
 pub use tower_discover::Discovery;
+#[cfg(feature = "tower")]
+pub use tower_service::BalancedService;
 
 pub use crate::layout::{ServiceInstance, ServiceType, UriPart, UriSpec};
 

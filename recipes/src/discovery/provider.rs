@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -159,18 +159,45 @@ impl<P: DeserializeOwned> Provider<P> {
     /// Chooses an instance. Returns `None` if no instance is in service.
     #[must_use]
     pub fn choose(&self) -> Option<Chosen<P>> {
+        self.choose_among(&self.lock_reviewed_table().candidates)
+    }
+
+    fn lock_reviewed_table(&self) -> MutexGuard<'_, InstanceTable<P>> {
         let mut table = lock_index(&self.table);
         if table.review_at.is_some_and(|time| time <= now()) {
             table.exclude_failed_instances();
         }
-        let candidate = self.strategy.choose(&table.candidates)?.clone();
+        table
+    }
+
+    fn choose_among(&self, candidates: &[Candidate<P>]) -> Option<Chosen<P>> {
+        let candidate = self.strategy.choose(candidates)?.clone();
         candidate.user_count.fetch_add(1, Ordering::Relaxed);
-        let table = Arc::downgrade(&self.table);
         Some(Chosen {
             candidate,
-            table,
-            has_failed: AtomicBool::new(false),
+            table: Arc::downgrade(&self.table),
+            is_success: AtomicBool::new(true),
         })
+    }
+}
+
+#[cfg(feature = "tower")]
+impl<P: DeserializeOwned> Provider<P> {
+    /// Like [`choose`](Self::choose), but uses the failed instances if there are no others.
+    pub(super) fn choose_even_if_failed(&self) -> Option<Chosen<P>> {
+        let table = self.lock_reviewed_table();
+        self.choose_among(&table.candidates).or_else(|| {
+            let failed = table.excluded.iter();
+            let failed = failed.filter_map(|name| table.instances.get(name));
+            self.choose_among(&Vec::from_iter(failed.map(|known| known.candidate.clone())))
+        })
+    }
+
+    /// Whether the instance is still registered with the same data.
+    pub(super) fn is_unchanged(&self, candidate: &Candidate<P>) -> bool {
+        let table = lock_index(&self.table);
+        let known = table.instances.get(&candidate.name);
+        known.is_some_and(|known| Arc::ptr_eq(&known.candidate.instance, &candidate.instance))
     }
 }
 
@@ -209,15 +236,16 @@ impl<P> fmt::Debug for Provider<P> {
 #[derive(Debug)]
 #[must_use = "the instance counts as in use while this exists"]
 pub struct Chosen<P = Value> {
-    candidate: Candidate<P>,
+    pub(super) candidate: Candidate<P>,
     table: Weak<Mutex<InstanceTable<P>>>,
-    has_failed: AtomicBool,
+    /// Whether the use counts as a success when this value is dropped.
+    pub(super) is_success: AtomicBool,
 }
 
 impl<P> Chosen<P> {
     /// Reports that the use of the instance has failed.
     pub fn failed(&self) {
-        self.has_failed.store(true, Ordering::Relaxed);
+        self.is_success.store(false, Ordering::Relaxed);
         if let Some(table) = self.table.upgrade() {
             lock_index(&table).on_failure(&self.candidate);
         }
@@ -235,7 +263,7 @@ impl<P> Deref for Chosen<P> {
 impl<P> Drop for Chosen<P> {
     fn drop(&mut self) {
         self.candidate.user_count.fetch_sub(1, Ordering::Relaxed);
-        if !*self.has_failed.get_mut()
+        if *self.is_success.get_mut()
             && let Some(table) = self.table.upgrade()
         {
             lock_index(&table).on_success(&self.candidate);

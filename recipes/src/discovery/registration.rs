@@ -3,20 +3,22 @@
 //! The instance is an ephemeral znode, which a task recreates after an expired session. Each write
 //! of the owner has its own time of registration. The owner accepts the write of another client if
 //! it keeps this time, as `Registry::update` does. The owner overwrites any other data, because
-//! that data was meant for an earlier registration.
+//! that data was meant for an earlier registration. The task recreates the instance with the last
+//! write that it has accepted.
 
 use std::marker::PhantomData;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use zk_client::{Handle, Parents, Stat};
+use zk_client::{Handle, RetryPolicy, Stat};
 
-use super::registry::encode_instance;
+use super::registry::encode_registration;
 use crate::error::{Error, Result};
 use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
 use crate::layout::{ServiceInstance, ServiceType};
 use crate::support::arguments::invalid_argument;
+use crate::support::parents::ParentRule;
 
 /// The registration of an instance. The instance stays registered until you drop this value. If
 /// another client registers an instance with the same name and id, the newest client wins.
@@ -44,11 +46,13 @@ impl<P: Serialize + DeserializeOwned> Registration<P> {
     pub(super) fn start(zk: &Handle, path: String, instance: ServiceInstance<P>) -> Result<Self> {
         let service = instance.name.clone();
         let id = instance.id.clone();
-        let json = encode_instance(instance, ServiceType::Dynamic)?;
+        let json = encode_registration(instance, ServiceType::Dynamic)?;
         let spec = NodeSpec {
             zk: zk.clone(),
             path,
-            parents: Parents::Persistent,
+            parents: ParentRule::PERSISTENT,
+            backoff: RetryPolicy::default(),
+            is_member: true,
             on_conflict: ConflictPolicy::Replace,
         };
         Ok(Self {
@@ -80,7 +84,7 @@ impl<P: Serialize + DeserializeOwned> Registration<P> {
         if instance.id != self.id {
             return Err(invalid_argument("id", instance.id, "the registered id"));
         }
-        let json = encode_instance(instance, ServiceType::Dynamic)?;
+        let json = encode_registration(instance, ServiceType::Dynamic)?;
         self.node.set_data(json).await
     }
 }

@@ -18,21 +18,23 @@ use std::panic::catch_unwind;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{StreamExt, stream};
+use futures::StreamExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::task::coop::consume_budget;
 use tracing::warn;
-use zk_client::__private::AclRule;
-use zk_client::{AsHandle, Codec, CodecError, ErrorKind, Handle, Json};
+use zk_client::__private::{AclRule, LeafKind, decode_json, pipeline};
+use zk_client::{AsHandle, Codec, ErrorKind, Handle, Json};
 use zk_proto::path::parent_of;
 
 use super::{Provider, ProviderOptions, Registration, RoundRobin, Strategy};
 use crate::cache::child_listing::PAGE_CHILDREN_MAX;
 use crate::error::{Result, is_applied};
 use crate::layout::json::patch_object;
-use crate::layout::{ServiceInstance, ServiceType, child_path, is_reserved_name};
+use crate::layout::{
+    ServiceInstance, ServiceType, child_path, decode_instance, encode_instance, is_reserved_name,
+};
 use crate::support::arguments::{check_name, check_path};
 use crate::support::attempts::RetryExt;
 use crate::support::clock::{to_unix_ms, wall_clock_now};
@@ -157,13 +159,16 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
     /// [`Txn::commit_once`](zk_client::Txn::commit_once).
     pub async fn publish(&self, instance: ServiceInstance<P>) -> Result<()> {
         let path = self.instance_path(&instance.name, &instance.id)?;
-        let json = encode_instance(instance, ServiceType::Static)?;
+        let json = encode_registration(instance, ServiceType::Static)?;
         let zk = self.zk.retrying();
         let _turn = zk.wait_for_write_turn(&path).await;
         loop {
             let txn = zk.txn();
             let writes = match zk.exists(&path).await? {
-                None => txn.create(&path, &json),
+                None => {
+                    let acl = zk.read_leaf_acl(parent_of(&path), LeafKind::Member).await?;
+                    txn.op(zk.create(&path, &json).acl(&*acl))
+                }
                 Some(stat) if stat.ephemeral_owner != 0 => {
                     let derived = zk.with_acl_of(&path).await?;
                     txn.delete(&path).op(derived.create(&path, &json))
@@ -182,9 +187,11 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
     }
 
     /// Changes a registered instance, for example its weight or whether it is enabled. Returns
-    /// whether the instance is registered. The change lasts until the instance's process registers
-    /// it again, as it does after an expired session. All other fields stay as they are, including
-    /// those that `P` does not have. A changed array is written as a whole.
+    /// whether the instance is registered. All other fields stay as they are,
+    /// [including those](Json#updates) that `P` does not have.
+    ///
+    /// The instance's process keeps the change once it has seen it, also after an expired session.
+    /// The change ends when that process calls [`Registration::set`], or restarts.
     ///
     /// If another client writes first, this calls `change` again. If the instance's znode is
     /// created again during this call, the changed old data can replace the new data. A
@@ -211,21 +218,18 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
                 return Ok(false);
             };
 
-            let mut instance: ServiceInstance<P> =
-                serde_json::from_slice(&node.data).map_err(CodecError::new)?;
-            let old = serde_json::to_value(&instance).map_err(CodecError::new)?;
+            let mut instance: ServiceInstance<P> = decode_instance(&node.data)?;
+            let old = Json.encode_update(&node.data, &instance)?;
             let registration_time_ms = instance.registration_time_ms;
             change(&mut instance);
             // The owner accepts a change only if it has the time of the owner's registration.
             instance.registration_time_ms = registration_time_ms;
-            // The codec refuses a value that no client could decode.
-            Json.encode(&instance)?;
-            let new = serde_json::to_value(instance).map_err(CodecError::new)?;
-            if new == old {
+            let new = Json.encode_update(&node.data, &instance)?;
+            let json = patch_object(&node.data, &old, &new)?;
+            if json == node.data {
                 return Ok(true);
             }
 
-            let json = patch_object(&node.data, &old, &new)?;
             let set = zk.txn().op(zk.set(&path, &json).version(node.stat.version));
             let is_written = is_applied(set.commit_once_without_results().await)?;
             if is_written {
@@ -262,10 +266,11 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
     pub async fn instances(&self, service: &str) -> Result<Vec<ServiceInstance<P>>> {
         let zk = &self.zk.retrying();
         let service = self.service_path(service)?;
-        let mut reads = stream::iter(self.list(&service).await?)
-            .map(|id| child_path(&service, &id))
-            .map(|path| async move { (zk.get(&path).optional().await, path) })
-            .buffered(CONCURRENT_READS_MAX);
+        let read = |id: String| {
+            let path = child_path(&service, &id);
+            async move { (zk.get(&path).optional().await, path) }
+        };
+        let mut reads = pipeline(self.list(&service).await?.into_iter().map(read));
         let mut instances = Vec::new();
         while let Some((node, path)) = reads.next().await {
             consume_budget().await;
@@ -302,19 +307,22 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
 }
 
 /// Encodes an instance that is registered at this moment.
-pub(super) fn encode_instance<P: Serialize + DeserializeOwned>(
+pub(super) fn encode_registration<P: Serialize + DeserializeOwned>(
     mut instance: ServiceInstance<P>,
     service_type: ServiceType,
 ) -> Result<Bytes> {
     instance.service_type = service_type;
     instance.registration_time_ms = to_unix_ms(wall_clock_now()).try_into().unwrap_or(i64::MAX);
-    Ok(Json.encode(&instance)?)
+    Ok(encode_instance(&instance)?)
 }
 
 /// Decodes the instance in a znode. Returns `None` if this fails.
-pub(super) fn read_instance<T: DeserializeOwned>(path: &str, json: &[u8]) -> Option<T> {
+pub(super) fn read_instance<P: DeserializeOwned>(
+    path: &str,
+    json: &Bytes,
+) -> Option<ServiceInstance<P>> {
     // The decoder of the payload runs in the task of a cache, which must outlive its panic.
-    let Ok(decoded) = catch_unwind(|| serde_json::from_slice(json)) else {
+    let Ok(decoded) = catch_unwind(|| decode_instance(json)) else {
         warn!(path, "ignoring an instance whose decoder has panicked");
         return None;
     };
@@ -326,8 +334,5 @@ pub(super) fn read_instance<T: DeserializeOwned>(path: &str, json: &[u8]) -> Opt
 /// Decodes the instance with a generic payload, and calls [`ServiceInstance::is_in_service`]. The
 /// application's payload type may lack the field with Spring Cloud's status.
 pub(super) fn is_in_service(json: &[u8]) -> bool {
-    serde_json::from_slice(json).is_ok_and(|instance: ServiceInstance| instance.is_in_service())
+    decode_json(json).is_ok_and(|instance: ServiceInstance| instance.is_in_service())
 }
-
-/// The number of reads that are in flight at the same time.
-const CONCURRENT_READS_MAX: usize = 128;

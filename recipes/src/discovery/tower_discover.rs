@@ -25,8 +25,9 @@ impl<P: DeserializeOwned> Provider<P> {
     /// Follows the instances that are in service and calls `connect` to create a `tower` service
     /// for each. If an instance changes, its service is replaced.
     ///
-    /// `tower` chooses among the services and detects failures itself. So this does not use the
-    /// [`Strategy`](crate::discovery::Strategy) of the provider.
+    /// `tower` then chooses among the services, without the provider's strategy and its handling of
+    /// failures. Its `Balance` keeps calling a crashed instance until that session expires, and
+    /// even prefers it, because it has no pending calls. [`service`](Self::service) avoids it.
     pub fn discover<S: Send + 'static>(
         &self,
         mut connect: impl FnMut(ServiceInstance<P>) -> S + Send + 'static,

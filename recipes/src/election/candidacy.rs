@@ -20,18 +20,14 @@ use crate::error::{Error, Result};
 use crate::guard::held_nodes::HeldNodes;
 use crate::guard::lock_metrics::record_lock_times;
 use crate::handler::{
-    AttemptEnd, GuardedHandler, HandlerGuard, JobError, RESTART_BACKOFF_MIN, RestartBackoff,
-    Shutdown, release_after_handler,
+    GuardedHandler, HandlerGuard, JobError, RestartPolicy, Shutdown, WorkEnd, WorkKind,
+    release_after_handler,
 };
 use crate::layout::LockKind;
 use crate::lock::lock_queue::LockQueue;
 use crate::resource::Resource;
 use crate::support::attempts::TaskBackoff;
 use crate::support::clock::now;
-
-/// After a handler has ended without an error, the candidate waits until this time has passed since
-/// its term began. A handler that returns at once would otherwise flood the servers with writes.
-const TERM_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// The znodes and the options with which one candidate takes part in an election.
 #[derive(Debug, Clone)]
@@ -72,7 +68,8 @@ impl Candidacy {
         GuardedHandler::register_metrics(path);
         let shutdown = Shutdown::new(self.shutdown_grace);
         let terms = async {
-            let mut backoff = RestartBackoff::after_restarts(0);
+            let cooldown = self.cooldown;
+            let mut policy = RestartPolicy::new(WorkKind::Leadership { cooldown });
             let mut delay = Duration::ZERO;
             let token = &shutdown.token;
             while let Some(leader) = token
@@ -84,7 +81,8 @@ impl Candidacy {
                 let started_at = now();
                 let handler = GuardedHandler::spawn(path, leader?, &mut handler);
                 let (end, held) = handler.wait_for_end(&shutdown).await;
-                delay = choose_delay(&end, now() - started_at, &mut backoff).max(self.cooldown);
+                let restart = policy.on_end(WorkEnd::from(&end), now() - started_at, now());
+                delay = restart.delay;
                 release_after_handler(held).await;
             }
             Ok(())
@@ -105,17 +103,6 @@ impl Candidacy {
                 Err(error) => backoff.wait_after(error).await?,
             }
         }
-    }
-}
-
-/// The time from the end of a handler that has run for `run_time` to the next campaign.
-fn choose_delay(end: &AttemptEnd, run_time: Duration, backoff: &mut RestartBackoff) -> Duration {
-    match end {
-        AttemptEnd::Failed(error) => match error.advice.delay() {
-            Some(delay) => delay.max(RESTART_BACKOFF_MIN),
-            None => backoff.next_delay(run_time),
-        },
-        _ => TERM_INTERVAL_MIN.saturating_sub(run_time),
     }
 }
 

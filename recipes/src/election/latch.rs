@@ -32,7 +32,7 @@ use crate::guard::term::Term;
 use crate::handler::JobError;
 use crate::layout::LockKind;
 use crate::lock::lock_queue::{LockQueue, LockWaiter, Participant};
-use crate::support::attempts::{RetryExt, TaskBackoff, with_timeout};
+use crate::support::attempts::{RetryExt, TaskBackoff, wait_or_try_once};
 
 /// A candidate in a leader election. Each candidate creates an ephemeral sequential znode in a
 /// directory, and the candidate with the oldest znode leads. The data of the znode is the
@@ -184,6 +184,7 @@ impl LeaderLatch {
 
     /// Waits until this candidate is the leader, but at most for `timeout`. Returns `None` if that
     /// time has passed.
+    /// With a timeout of zero, this tries once.
     ///
     /// # Errors
     /// [`Error::NotConnected`] if the time passes and the client has no connection.
@@ -192,7 +193,13 @@ impl LeaderLatch {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn campaign_timeout(&self, timeout: Duration) -> Result<Option<LeaderGuard>> {
-        with_timeout(&self.candidacy.lock_queue.zk, timeout, self.campaign()).await
+        wait_or_try_once(
+            &self.candidacy.lock_queue.zk,
+            timeout,
+            self.campaign(),
+            self.try_campaign(),
+        )
+        .await
     }
 
     /// Takes part in the election until the returned value is dropped. After a lost leadership, the

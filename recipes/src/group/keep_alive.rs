@@ -15,7 +15,8 @@
 //!
 //! A write names a path, and cannot check that the znode there is still the writer's own. So the
 //! late write of a replaced owner can change its successor's znode. The writer may be dead by then,
-//! so each owner watches its znode and restores its own data.
+//! so each owner watches its znode and restores its own data. The exception is an operator's update
+//! of a service's instance: the owner adopts that data, and recreates the znode with it.
 
 use bytes::Bytes;
 use futures::TryFutureExt;
@@ -23,13 +24,16 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
-use zk_client::{ErrorKind, Handle, OwnedNode, Parents, SessionId, SessionRef, Stat, Zxid};
+use zk_client::__private::LeafKind;
+use zk_client::{ErrorKind, Handle, OwnedNode, RetryPolicy, SessionId, SessionRef, Stat, Zxid};
+use zk_proto::path::parent_of;
 
 use crate::error::{Error, Result};
 use crate::guard::held_nodes::delete_owned_node;
 use crate::layout::is_same_registration;
 use crate::support::arguments::check_deletable_path;
 use crate::support::attempts::{RetryExt, TaskBackoff, wait_for_event};
+use crate::support::parents::ParentRule;
 use crate::support::removal::delete_unless_newer;
 
 /// How to treat a znode of another client at the same path.
@@ -47,7 +51,12 @@ pub(crate) enum ConflictPolicy {
 pub(crate) struct NodeSpec {
     pub(crate) zk: Handle,
     pub(crate) path: String,
-    pub(crate) parents: Parents,
+    /// With [`ParentRule::NONE`], the task creates only the znode's directory, as a container.
+    pub(crate) parents: ParentRule,
+    /// The backoff between two attempts.
+    pub(crate) backoff: RetryPolicy,
+    /// Whether the znode is protected like its directory. Otherwise it is a recipe's own path.
+    pub(crate) is_member: bool,
     pub(crate) on_conflict: ConflictPolicy,
 }
 
@@ -56,6 +65,8 @@ pub(crate) struct NodeSpec {
 struct DataRevision {
     /// Counts the owner's changes.
     number: u64,
+    /// The number of the change that has set this data. It is lower after a change was taken back.
+    data_number: u64,
     data: Bytes,
 }
 
@@ -109,7 +120,10 @@ impl KeepAliveNode {
         let runtime = spec.zk.recipe_runtime().clone();
         let stop = CancellationToken::new();
         let (sender, status) = watch::channel(KeepAliveStatus::default());
-        let (desired_data, receiver) = watch::channel(DataRevision { number: 0, data });
+        let (desired_data, receiver) = watch::channel(DataRevision {
+            data,
+            ..DataRevision::default()
+        });
         let mut task = KeepAliveTask {
             spec,
             desired_data: receiver,
@@ -127,7 +141,9 @@ impl KeepAliveNode {
             let Err(error) = task.run(check).await else {
                 return Ok(task.node.zip(task.first_czxid));
             };
-            warn!(path = task.spec.path, %error, "the znode is no longer kept alive");
+            if !error.is_closed() {
+                warn!(path = task.spec.path, %error, "the znode is no longer kept alive");
+            }
             task.status
                 .send_modify(|status| status.fatal_error = Some(error.clone()));
             Err(error)
@@ -155,16 +171,33 @@ impl KeepAliveNode {
         self.wait_for_revision(0).await
     }
 
+    /// Replaces the data, which the task then writes. Returns the number of this change, and the
+    /// revision that it replaces.
+    fn replace_data(&self, data: Bytes) -> (u64, DataRevision) {
+        let mut old = DataRevision::default();
+        self.desired_data.send_modify(|desired| {
+            let number = desired.number + 1;
+            let new = DataRevision {
+                number,
+                data_number: number,
+                data,
+            };
+            old = std::mem::replace(desired, new);
+        });
+        (old.number + 1, old)
+    }
+
+    /// Replaces the data in the background, unless it is the same.
+    pub(crate) fn request_data(&self, data: Bytes) {
+        let has_changed = self.desired_data.borrow().data != data;
+        if has_changed {
+            self.replace_data(data);
+        }
+    }
+
     /// Replaces the data and waits until a server has written or rejected it.
     pub(crate) async fn set_data(&self, data: Bytes) -> Result<()> {
-        let mut number = 0;
-        let mut old_data = Bytes::new();
-        self.desired_data.send_modify(|desired| {
-            desired.number += 1;
-            number = desired.number;
-            old_data = std::mem::replace(&mut desired.data, data);
-        });
-
+        let (number, old) = self.replace_data(data);
         let Err(error) = self.wait_for_revision(number).await else {
             return Ok(());
         };
@@ -176,8 +209,10 @@ impl KeepAliveNode {
         // No retry can write data of this length, so go back to the old data.
         self.desired_data.send_modify(|desired| {
             if desired.number == number {
-                desired.number += 1;
-                desired.data = old_data;
+                *desired = DataRevision {
+                    number: number + 1,
+                    ..old
+                };
             }
         });
         Err(error)
@@ -221,13 +256,23 @@ impl KeepAliveNode {
     }
 }
 
+/// What another client has done to the znode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ForeignWrite {
+    /// It has updated the owner's registration, and the owner keeps that data.
+    Adopted,
+    /// It has written other data, which the owner must replace.
+    Overwritten,
+    Deleted,
+}
+
 /// The task that creates the znode and writes its data.
 struct KeepAliveTask {
     spec: NodeSpec,
     desired_data: watch::Receiver<DataRevision>,
     /// The revision of the last write.
     attempted: DataRevision,
-    /// The revision of the last successful write.
+    /// The revision of the last successful write, with the data of a later update by an operator.
     accepted: Option<DataRevision>,
     status: watch::Sender<KeepAliveStatus>,
     /// Interrupts the task while it waits, but never during a write, because the owner must learn
@@ -250,7 +295,7 @@ impl KeepAliveTask {
 
         let zk = self.spec.zk.until_answered();
         let stop = self.stop.clone();
-        let mut backoff = TaskBackoff::new(&zk, &self.spec.path);
+        let mut backoff = TaskBackoff::new(&zk.with_retry(self.spec.backoff), &self.spec.path);
         while let Some(session) = stop.run_until_cancelled(zk.live_session()).await {
             let session = session?;
             if let Some(node) = &self.node
@@ -286,15 +331,26 @@ impl KeepAliveTask {
     /// Makes one attempt to create the znode.
     async fn create(&mut self, session: &SessionRef) -> Result<()> {
         let data = self.begin_write();
-        let create = session.create(&self.spec.path, data);
-        let create = create.ephemeral().parents(self.spec.parents).owned();
-        let node = match create.await {
+        let mut create = session.create(&self.spec.path, data).ephemeral();
+        if self.spec.is_member {
+            let acl = session.read_leaf_acl(parent_of(&self.spec.path), LeafKind::Member);
+            let Some(acl) = self.stop.run_until_cancelled(acl).await else {
+                return Ok(());
+            };
+            create = create.acl(&*acl?);
+        }
+        let node = match self.spec.parents.apply(create).owned().await {
             Ok(node) => node,
             Err(error) if error.kind() == ErrorKind::NodeExists => {
                 let resolved = self
                     .stop
                     .run_until_cancelled(self.resolve_conflict(session, error));
                 return resolved.await.unwrap_or(Ok(()));
+            }
+            Err(error)
+                if error.kind() == ErrorKind::NoNode && self.spec.parents == ParentRule::NONE =>
+            {
+                return create_container(session, parent_of(&self.spec.path)).await;
             }
             Err(error) => {
                 self.own_sessions.push(session.id());
@@ -345,6 +401,7 @@ impl KeepAliveTask {
     async fn write_data_updates(&mut self, session: &SessionRef, czxid: Zxid) -> Result<()> {
         let path = self.spec.path.clone();
         let mut desired_data = self.desired_data.clone();
+        let stop = self.stop.clone();
         loop {
             let written = self.status.borrow().written_revision;
             let changed = desired_data.wait_for(|desired| desired.number > written);
@@ -355,7 +412,7 @@ impl KeepAliveTask {
                         break;
                     }
                 }
-                () = self.stop.cancelled() => return Ok(()),
+                () = stop.cancelled() => return Ok(()),
                 Ok(()) = changed.map_ok(drop) => {}
             }
 
@@ -393,22 +450,43 @@ impl KeepAliveTask {
     }
 
     /// Waits until the znode is deleted or has foreign data. Returns whether it still exists.
-    async fn wait_for_foreign_write(&self, session: &SessionRef, czxid: Zxid) -> Result<bool> {
+    async fn wait_for_foreign_write(&mut self, session: &SessionRef, czxid: Zxid) -> Result<bool> {
         while let (Some(stat), watch) = session.exists(&self.spec.path).watched().await?
             && stat.czxid == czxid
         {
             if stat.mzxid != self.written_zxid {
-                // The backoff limits the load if another process rewrites its data too.
-                session.retry().back_off().await;
-                let node = session.get(&self.spec.path).optional().await?;
-                match node.filter(|node| node.stat.czxid == czxid) {
-                    Some(node) if is_same_registration(&node.data, &self.attempted.data) => {}
-                    node => return Ok(node.is_some()),
+                let mut write = self.read_foreign_write(session, czxid).await?;
+                if write == ForeignWrite::Overwritten {
+                    // The backoff limits the load if another process rewrites its data too.
+                    session.retry().back_off().await;
+                    write = self.read_foreign_write(session, czxid).await?;
+                }
+                if write != ForeignWrite::Adopted {
+                    return Ok(write == ForeignWrite::Overwritten);
                 }
             }
             wait_for_event(watch).await;
         }
         Ok(false)
+    }
+
+    /// Reads what another client has written, and adopts an update of the owner's registration.
+    async fn read_foreign_write(
+        &mut self,
+        session: &SessionRef,
+        czxid: Zxid,
+    ) -> Result<ForeignWrite> {
+        let node = session.get(&self.spec.path).optional().await?;
+        let Some(node) = node.filter(|node| node.stat.czxid == czxid) else {
+            return Ok(ForeignWrite::Deleted);
+        };
+        match &mut self.accepted {
+            Some(accepted) if is_same_registration(&node.data, &accepted.data) => {
+                accepted.data = node.data;
+                Ok(ForeignWrite::Adopted)
+            }
+            _ => Ok(ForeignWrite::Overwritten),
+        }
     }
 
     /// Chooses the revision for the next write, and returns its data.
@@ -422,6 +500,11 @@ impl KeepAliveTask {
             // The servers have rejected the newest data. Recreate the znode with the last accepted
             // data, so that it does not stay missing.
             Some(accepted) if is_rejected && self.node.is_none() => accepted.clone(),
+            // The owner has set no other data, so an operator's update stays.
+            Some(accepted) if accepted.data_number == desired.data_number => DataRevision {
+                data: accepted.data.clone(),
+                ..desired
+            },
             _ => desired,
         };
         self.attempted.data.clone()
@@ -434,5 +517,14 @@ impl KeepAliveTask {
             written_revision: self.attempted.number,
             ..KeepAliveStatus::default()
         });
+    }
+}
+
+/// Fails if the parent is missing.
+async fn create_container(zk: &Handle, path: &str) -> Result<()> {
+    let zk = zk.with_derived_acl().await?;
+    match zk.create(path, "").container().await {
+        Err(error) if error.kind() != ErrorKind::NodeExists => Err(error.into()),
+        _ => Ok(()),
     }
 }

@@ -3,13 +3,14 @@
 //! An ephemeral znode shows that its owner is alive, but it also disappears if a living owner loses
 //! its session. So a task watches the znode and recreates it. [`KeepAliveNode`] has the algorithm.
 
-use zk_client::{AsHandle, Handle, IntoData, Parents, Stat};
+use zk_client::{AsHandle, Handle, IntoData, RetryPolicy, Stat};
 
 use crate::error::{Error, Result};
 use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
 use crate::layout::child_path;
 use crate::support::arguments::{check_name, check_path};
 use crate::support::options::options;
+use crate::support::parents::ParentRule;
 
 options! {
     /// Options of a [`PersistentNode`].
@@ -84,32 +85,31 @@ impl PersistentNode {
         data: impl IntoData,
         options: PersistentNodeOptions,
     ) -> Self {
-        Self::start(zk.as_handle(), path.into(), data, options.wait, Ok(()))
-    }
-
-    /// Starts the znode of a member, whose id must be a valid name.
-    pub(super) fn join(zk: &Handle, directory: &str, id: &str, data: impl IntoData) -> Self {
-        let check = check_path(directory).and(check_name("id", id));
-        Self::start(zk, child_path(directory, id), data, false, check)
-    }
-
-    /// If `check` has failed, every wait returns its error.
-    fn start(
-        zk: &Handle,
-        path: String,
-        data: impl IntoData,
-        wait: bool,
-        check: Result<()>,
-    ) -> Self {
         let spec = NodeSpec {
-            zk: zk.clone(),
-            path,
-            parents: Parents::Container,
-            on_conflict: if wait {
+            zk: zk.as_handle().clone(),
+            path: path.into(),
+            parents: ParentRule::PERSISTENT,
+            backoff: RetryPolicy::default(),
+            is_member: false,
+            on_conflict: if options.wait {
                 ConflictPolicy::Wait
             } else {
                 ConflictPolicy::Replace
             },
+        };
+        Self(KeepAliveNode::start(spec, data.into_data(), Ok(())))
+    }
+
+    /// Starts the znode of a member. If its id is no valid name, every wait returns that error.
+    pub(super) fn join(zk: &Handle, directory: &str, id: &str, data: impl IntoData) -> Self {
+        let check = check_path(directory).and(check_name("id", id));
+        let spec = NodeSpec {
+            zk: zk.clone(),
+            path: child_path(directory, id),
+            parents: ParentRule::OWN_CONTAINER,
+            backoff: RetryPolicy::default(),
+            is_member: true,
+            on_conflict: ConflictPolicy::Replace,
         };
         Self(KeepAliveNode::start(spec, data.into_data(), check))
     }

@@ -12,6 +12,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
+use zk_client::__private::LeafKind;
+use zk_client::ops::Create;
 use zk_client::{AsHandle, ErrorKind, Handle, IntoData, Parents, RetryPolicy};
 use zk_proto::TTL_MS_MAX;
 
@@ -233,17 +235,19 @@ impl TtlRenewer {
     }
 
     async fn write_node_and_child(&self) -> zk_client::Result<()> {
-        self.create_or_set(&self.path, self.data.clone(), Parents::Container)
+        let create = self.zk.create(&self.path, self.data.clone()).ttl(self.ttl);
+        let create = create.parents(Parents::Persistent);
+        self.create_or_set(create, &self.path, self.data.clone())
             .await?;
         // A znode keeps its first TTL. If an earlier version of the program created the child with
         // a shorter TTL, the child could expire between two renewals. So replace it if the ACL
         // allows that.
         let child = child_path(&self.path, KEEP_ALIVE_CHILD);
-        let create = self.zk.create(&child, "").ttl(self.ttl);
-        match self.zk.txn().delete(&child).op(create).await {
+        let acl = self.zk.read_leaf_acl(&self.path, LeafKind::Member).await?;
+        let create = self.zk.create(&child, "").acl(&*acl).ttl(self.ttl);
+        match self.zk.txn().delete(&child).op(create.clone()).await {
             Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NoAuth) => {
-                self.create_or_set(&child, Bytes::new(), Parents::Require)
-                    .await
+                self.create_or_set(create, &child, Bytes::new()).await
             }
             replaced => replaced.map(drop),
         }
@@ -251,12 +255,11 @@ impl TtlRenewer {
 
     async fn create_or_set(
         &self,
+        create: Create,
         path: &str,
         data: Bytes,
-        parents: Parents,
     ) -> zk_client::Result<()> {
-        let create = self.zk.create(path, data.clone());
-        match create.ttl(self.ttl).parents(parents).await {
+        match create.await {
             Ok(_) => Ok(()),
             Err(error) if error.kind() == ErrorKind::NodeExists => {
                 self.zk.set(path, data).await?;

@@ -107,14 +107,22 @@ impl HeldNodes {
 
     /// Creates and holds a znode with a fixed name. Later holders use the same name, so the
     /// existence of the znode does not prove that this client is the holder. So fences also check a
-    /// marker, which is a znode with a unique name.
+    /// marker, which is a znode with a unique name. This creates the marker too, unless the caller
+    /// has one.
     pub(crate) async fn with_fence_marker(
         resource: Resource,
         session: &SessionRef,
         node: impl Future<Output = zk_client::Result<OwnedNode>>,
+        marker: Option<OwnedNode>,
     ) -> zk_client::Result<Self> {
         let _lease = session.lease();
-        let (marker, node) = join(session.create_marker(), node).await;
+        let marker = async {
+            match marker {
+                Some(marker) => Ok(marker),
+                None => session.create_marker().await,
+            }
+        };
+        let (marker, node) = join(marker, node).await;
         let hold = |node| Self::new(resource, node, session.lease(), LossPolicy::default());
         let mut held_nodes = hold(node?).merge(hold(marker?));
         // The marker must be deleted before the name is free.

@@ -95,8 +95,10 @@ pub enum LossPolicy {
     /// At [`valid_until`](Term::valid_until). No other client can get the lock before that time.
     #[default]
     LeaseDeadline,
-    /// When the client learns that the session has ended. The servers end the session earlier, so
-    /// there can be two holders for a while. Use this only if every effect of the work is fenced.
+    /// When the session ends for the client. That is when a server reports the expiry, or else
+    /// after 4/3 of the session timeout without a reply, by the client's own clock. The servers can
+    /// end the session earlier, so there can be two holders for a while. Use this only if every
+    /// effect of the work is fenced.
     OnExpiry,
 }
 
@@ -416,18 +418,21 @@ impl Term {
     /// # Cancel safety
     /// The same as for the work.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
+        let mut work = pin!(work);
         let mut ended = pin!(self.ended());
-        // After a pause of the runtime, the watching task may not have ended the term yet. So this
-        // checks the time itself before the work continues.
-        let ended = poll_fn(|context| match self.end_if_expired() {
-            Some(end) => Poll::Ready(end),
-            None => ended.as_mut().poll(context),
+        let output = poll_fn(|context| {
+            // After a pause of the runtime, the watching task may not have ended the term yet. So
+            // this checks the time itself before the work continues.
+            if let Some(end) = self.end_if_expired() {
+                return Poll::Ready(Err(end));
+            }
+            // Work that never waits needs no timer.
+            match work.as_mut().poll(context) {
+                Poll::Ready(output) => Poll::Ready(Ok(output)),
+                Poll::Pending => ended.as_mut().poll(context).map(Err),
+            }
         });
-        tokio::select! {
-            biased;
-            end = ended => Err(end.with_unknown_outcome()),
-            output = work => Ok(output),
-        }
+        output.await.map_err(Lost::with_unknown_outcome)
     }
 
     /// Runs work that can fail, as [`run`](Self::run) does. A loss is converted to the error type
@@ -532,8 +537,8 @@ impl Term {
     /// Sets a timeout: the term ends at `limit`, even if its session is still alive.
     pub(crate) fn set_time_limit(&self, limit: Instant) {
         *self.first_part.time_limit() = Some(limit);
-        // A timer that is already running may sleep beyond the new limit, so start another one.
-        self.first_part.start_timer();
+        // A timer that is already running may sleep beyond the new limit.
+        self.first_part.changed.notify_waiters();
     }
 
     /// Sets the span in which a loss is logged. Does nothing after the end.

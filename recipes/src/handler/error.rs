@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use zk_client::__private::Escaped;
+
 use crate::error::BoxError;
 
 /// Why the handler of a recipe's `run` has failed, and whether its work is retried.
@@ -129,6 +131,14 @@ impl JobError {
         }
     }
 
+    /// The cause and its sources, as a recipe stores them.
+    pub(crate) fn message(&self) -> String {
+        let sources = std::iter::successors(self.cause.source(), |error| error.source());
+        let mut texts = vec![self.cause.to_string()];
+        texts.extend(sources.map(ToString::to_string));
+        texts.join(": ")
+    }
+
     pub(crate) const fn is_snooze(&self) -> bool {
         matches!(self.advice, RetryAdvice::Snooze(_))
     }
@@ -143,13 +153,10 @@ impl<E: Into<BoxError>> From<E> for JobError {
     }
 }
 
-/// Shows the cause and its sources.
+/// Shows the cause and its sources in one line. Control characters are escaped, because the cause
+/// can quote a job, which must not forge a line of the log.
 impl fmt::Display for JobError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.cause)?;
-        for source in std::iter::successors(self.cause.source(), |error| error.source()) {
-            write!(f, ": {source}")?;
-        }
-        Ok(())
+        Escaped(self.message()).fmt(f)
     }
 }

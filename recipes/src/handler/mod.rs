@@ -5,7 +5,7 @@ mod guarded_handler;
 mod handler_result;
 mod handler_task;
 pub(crate) mod metrics;
-mod restart_backoff;
+mod restart_policy;
 mod shutdown;
 
 pub use error::JobError;
@@ -13,5 +13,5 @@ pub(crate) use error::RetryAdvice;
 pub(crate) use guarded_handler::{GuardedHandler, HandlerGuard, release_after_handler};
 pub(crate) use handler_result::HandlerResult;
 pub(crate) use handler_task::{AttemptEnd, HandlerTask, call_application};
-pub(crate) use restart_backoff::{HEALTHY_RUN_TIME, RESTART_BACKOFF_MIN, RestartBackoff};
+pub(crate) use restart_policy::{FAILURES_BEFORE_HANDOVER, RestartPolicy, WorkEnd, WorkKind};
 pub(crate) use shutdown::{SHUTDOWN_GRACE_DEFAULT, Shutdown};

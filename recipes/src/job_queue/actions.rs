@@ -3,22 +3,27 @@
 //! Each action deletes the znode of the job under the name that it has listed. A worker's move
 //! deletes the same znode, so only one of the two succeeds, and no job is lost or doubled.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::future::join;
+use futures::{StreamExt, TryStreamExt};
+use tracing::warn;
+use zk_client::__private::{PIPELINE_DEPTH, pipeline};
 use zk_client::ops::{Create, Delete};
-use zk_client::{Handle, Txn};
+use zk_client::{ErrorKind, Handle, Txn};
 
 use super::document::{JobDocument, JobUpdate};
-use super::inspection::CONCURRENT_REQUESTS_MAX;
 use super::record::id_of_timed_job;
-use super::store::{BATCH_JOBS_MAX, JobStore, JobTarget};
-use super::{JobId, JobQueue, JobState};
-use crate::error::{Result, is_write_conflict};
-use crate::layout::{JobDirectory, QueueFormat, parse_job_time};
+use super::store::{JobStore, JobTarget};
+use super::{JobQueue, JobState};
+use crate::error::{Error, Result, is_write_conflict};
+use crate::layout::JobDirectory;
 use crate::queue::state::is_missing;
 use crate::support::arguments::invalid_argument;
 use crate::support::attempts::RetryExt;
+
+/// The most jobs that an action changes together. Their reads take one round trip.
+pub(super) const ACTION_JOBS_MAX: usize = PIPELINE_DEPTH;
 
 /// What happens to a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +35,7 @@ pub enum JobAction {
 }
 
 /// How far a call for all jobs of a state has come.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct JobProgress {
     /// The jobs in the call's listing.
     pub listed: usize,
@@ -38,20 +43,44 @@ pub struct JobProgress {
     pub handled: usize,
     /// The jobs that the call has retried or deleted.
     pub changed: usize,
+    /// The error of each job that this client may not read, or whose ACL it cannot copy.
+    pub refusals: Vec<zk_client::Error>,
+}
+
+impl JobProgress {
+    /// Returns the number of changed jobs, or the first refusal. Logs the other refusals.
+    pub(super) fn into_result(self) -> Result<usize> {
+        let mut refusals = self.refusals.into_iter();
+        let first = refusals.next();
+        for error in refusals {
+            warn!(%error, "cannot retry a job, so it stays where it is");
+        }
+        first.map_or(Ok(self.changed), |error| Err(error.into()))
+    }
 }
 
 /// Does the work of [`JobQueue::retry_all`] or [`JobQueue::purge`], and calls `on_progress` after
 /// the listing and after each batch.
 ///
 /// # Errors
-/// As these functions.
+/// As these functions, except for the [errors of single jobs](JobProgress::refusals).
 pub async fn change_all_jobs<T>(
     queue: &JobQueue<T>,
     action: JobAction,
     state: JobState,
-    on_progress: impl FnMut(JobProgress),
-) -> Result<usize> {
-    queue.store.change_all(action, state, on_progress).await
+    on_progress: impl FnMut(&JobProgress),
+) -> Result<JobProgress> {
+    let store = &queue.store;
+    let directory = directory_for(action, state)?;
+    let zk = store.begin_action().await?;
+    let mut names = store.list_job_names(&zk, directory).await?;
+    if action == JobAction::Delete {
+        // The workers take the first jobs, so a purge from the other end meets them only once.
+        names.reverse();
+    }
+    store
+        .change_in_batches(&zk, action, directory, &names, on_progress)
+        .await
 }
 
 /// Like [`change_all_jobs`], for a tool that lists the directory itself to bound its memory. Leaves
@@ -64,37 +93,19 @@ pub async fn change_listed_jobs<T>(
     action: JobAction,
     state: JobState,
     mut names: Vec<String>,
-) -> Result<usize> {
+) -> Result<JobProgress> {
     let directory = directory_for(action, state)?;
-    names.retain(|name| match directory {
-        JobDirectory::Ready => QueueFormat::Simple.parse(name).is_some(),
-        _ => parse_job_time(name).is_some(),
-    });
+    names.retain(|name| directory.is_job_name(name));
     let store = &queue.store;
     let zk = store.begin_action().await?;
     store
-        .change_in_batches(&zk, action, directory, &names, drop)
+        .change_in_batches(&zk, action, directory, &names, |_| {})
         .await
-}
-
-/// Does the work of [`JobQueue::retry`] or [`JobQueue::delete`], for a tool that has found the name
-/// of the delayed or dead job itself.
-///
-/// # Errors
-/// As these functions.
-pub async fn change_named_job<T>(
-    queue: &JobQueue<T>,
-    action: JobAction,
-    directory: JobDirectory,
-    name: String,
-) -> Result<bool> {
-    let store = &queue.store;
-    let zk = store.begin_action().await?;
-    store.change_by_names(&zk, action, directory, &[name]).await
 }
 
 /// The operations that change one job.
 pub(super) struct JobChange {
+    name: String,
     delete: Delete,
     /// The job in `ready`, for a retry.
     create: Option<Create>,
@@ -102,90 +113,66 @@ pub(super) struct JobChange {
     bytes: usize,
 }
 
+/// What has happened to the jobs of a batch, by their names. The other jobs were left out.
+pub(super) struct BatchResult {
+    pub(super) changed: BTreeSet<String>,
+    pub(super) refusals: BTreeMap<String, zk_client::Error>,
+}
+
 impl JobStore {
-    /// Returns `false` if no delayed or dead job has this id.
-    pub(super) async fn change_by_id(&self, action: JobAction, id: JobId) -> Result<bool> {
-        let zk = self.begin_action().await?;
-        // A job passes through `ready` between these two directories. So if both listings miss
-        // it, there was a moment at which it was in neither.
-        for directory in [JobDirectory::Delayed, JobDirectory::Dead] {
-            let mut names = self.list_timed_names(&zk, directory).await?;
-            names.retain(|name| id_of_timed_job(name) == id);
-            let is_changed = self.change_by_names(&zk, action, directory, &names).await?;
-            if is_changed {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
-    async fn change_by_names(
-        &self,
-        zk: &Handle,
-        action: JobAction,
-        directory: JobDirectory,
-        names: &[String],
-    ) -> Result<bool> {
-        let changes = match action {
-            JobAction::Retry => self.read_retries(zk, directory, names, 0).await?,
-            JobAction::Delete => self.to_deletions(directory, names),
-        };
-        Ok(self.commit_each_possible(zk, changes).await? > 0)
-    }
-
-    async fn change_all(
-        &self,
-        action: JobAction,
-        state: JobState,
-        on_progress: impl FnMut(JobProgress),
-    ) -> Result<usize> {
-        let directory = directory_for(action, state)?;
-        let zk = self.begin_action().await?;
-        let mut names = match directory {
-            JobDirectory::Ready => self.list_queued_names(&zk, directory).await?,
-            _ => self.list_timed_names(&zk, directory).await?,
-        };
-        if action == JobAction::Delete {
-            // The workers take the first jobs, so a purge from the other end meets them only once.
-            names.reverse();
-        }
-        self.change_in_batches(&zk, action, directory, &names, on_progress)
-            .await
-    }
-
     async fn change_in_batches(
         &self,
         zk: &Handle,
         action: JobAction,
         directory: JobDirectory,
         names: &[String],
-        mut on_progress: impl FnMut(JobProgress),
-    ) -> Result<usize> {
+        mut on_progress: impl FnMut(&JobProgress),
+    ) -> Result<JobProgress> {
         let mut progress = JobProgress {
             listed: names.len(),
             ..JobProgress::default()
         };
-        on_progress(progress);
-        for names in names.chunks(BATCH_JOBS_MAX) {
-            let changes = match (action, directory) {
-                (JobAction::Retry, JobDirectory::Delayed) => {
-                    self.read_retries(zk, directory, names, 1).await?
-                }
-                (JobAction::Retry, _) => self.read_retries(zk, directory, names, 0).await?,
-                (JobAction::Delete, JobDirectory::Ready) => {
-                    self.read_ready_deletions(zk, names).await?
-                }
-                (JobAction::Delete, _) => self.to_deletions(directory, names),
-            };
-            progress.changed += self.commit_each_possible(zk, changes).await?;
+        on_progress(&progress);
+        // A job that was added for a later time stays.
+        let failures_min = u32::from(directory == JobDirectory::Delayed);
+        for names in names.chunks(ACTION_JOBS_MAX) {
+            let batch = self.change_batch(zk, action, directory, names, failures_min);
+            let BatchResult { changed, refusals } = batch.await?;
+            progress.changed += changed.len();
+            progress.refusals.extend(refusals.into_values());
             progress.handled += names.len();
-            on_progress(progress);
+            on_progress(&progress);
         }
-        Ok(progress.changed)
+        Ok(progress)
+    }
+
+    /// Changes the jobs that no other client has changed first. A retry leaves out those with fewer
+    /// than `failures_min` failed attempts.
+    pub(super) async fn change_batch(
+        &self,
+        zk: &Handle,
+        action: JobAction,
+        directory: JobDirectory,
+        names: &[String],
+        failures_min: u32,
+    ) -> Result<BatchResult> {
+        let mut refusals = BTreeMap::new();
+        let changes = match (action, directory) {
+            (JobAction::Retry, _) => {
+                self.read_retries(zk, directory, names, failures_min, &mut refusals)
+                    .await?
+            }
+            (JobAction::Delete, JobDirectory::Ready) => {
+                self.read_ready_deletions(zk, names).await?
+            }
+            (JobAction::Delete, _) => self.to_deletions(directory, names),
+        };
+        let changed = self.commit_each_possible(zk, changes).await?;
+        Ok(BatchResult { changed, refusals })
     }
 
     /// Returns the handle for an action. Its server has all jobs that were added before the call.
-    async fn begin_action(&self) -> Result<Handle> {
+    pub(super) async fn begin_action(&self) -> Result<Handle> {
         self.check()?;
         let zk = self.zk.retrying();
         zk.sync(&self.path).await?;
@@ -193,38 +180,50 @@ impl JobStore {
     }
 
     pub(super) fn to_deletions(&self, directory: JobDirectory, names: &[String]) -> Vec<JobChange> {
-        let deletes = names
-            .iter()
-            .map(|name| self.zk.delete(self.job_path(directory, name)));
-        deletes.map(JobChange::deletion).collect()
+        let to_deletion = |name: &String| {
+            JobChange::deletion(name, self.zk.delete(self.job_path(directory, name)))
+        };
+        names.iter().map(to_deletion).collect()
     }
 
     /// Leaves out the claimed jobs. A worker can still claim a job before the deletion, so the
     /// version makes sure that no attempt has begun.
     async fn read_ready_deletions(&self, zk: &Handle, names: &[String]) -> Result<Vec<JobChange>> {
-        let claimed = BTreeSet::from_iter(self.list_queued_names(zk, JobDirectory::Running).await?);
+        let claimed = BTreeSet::from_iter(self.list_job_names(zk, JobDirectory::Running).await?);
         let unclaimed = names.iter().filter(|name| !claimed.contains(*name));
-        let paths = unclaimed.map(|name| self.job_path(JobDirectory::Ready, name));
-        let deletes = paths.map(|path| zk.delete(path).version(0));
-        Ok(deletes.map(JobChange::deletion).collect())
+        let to_deletion = |name: &String| {
+            let path = self.job_path(JobDirectory::Ready, name);
+            JobChange::deletion(name, zk.delete(path).version(0))
+        };
+        Ok(unclaimed.map(to_deletion).collect())
     }
 
-    /// Leaves out the jobs that are gone, and those with fewer than `failures_min` failed attempts.
+    /// Leaves out the jobs that are gone. A job with an ACL of its own must not stop the others, so
+    /// its error goes into `refusals`.
     async fn read_retries(
         &self,
         zk: &Handle,
         directory: JobDirectory,
         names: &[String],
         failures_min: u32,
+        refusals: &mut BTreeMap<String, zk_client::Error>,
     ) -> Result<Vec<JobChange>> {
         let reads = Vec::from_iter(
             names
                 .iter()
                 .map(|name| self.read_retry(zk, directory, name, failures_min)),
         );
-        let retries = stream::iter(reads).buffered(CONCURRENT_REQUESTS_MAX);
-        let retries: Vec<_> = retries.try_collect().await?;
-        Ok(retries.into_iter().flatten().collect())
+        let reads: Vec<_> = pipeline(reads).collect().await;
+        let mut retries = Vec::new();
+        for (name, read) in names.iter().zip(reads) {
+            match read {
+                Err(Error::Client(error)) if error.kind() == ErrorKind::NoAuth => {
+                    refusals.insert(name.clone(), error);
+                }
+                read => retries.extend(read?),
+            }
+        }
+        Ok(retries)
     }
 
     async fn read_retry(
@@ -235,7 +234,8 @@ impl JobStore {
         failures_min: u32,
     ) -> Result<Option<JobChange>> {
         let path = self.job_path(directory, name);
-        let Some(node) = zk.get(&path).optional().await? else {
+        let (node, acl) = join(zk.get(&path).optional(), zk.read_complete_acl(&path)).await;
+        let Some(node) = node? else {
             return Ok(None);
         };
         let failures = JobDocument::parse(&node.data).map_or(0, |document| document.attempts);
@@ -244,36 +244,39 @@ impl JobStore {
         }
         // The server may hide the password hashes in the ACL. A copy without those entries could
         // lock out the workers, so this call fails instead.
-        let acl = zk.read_complete_acl(&path).await?;
+        let acl = acl?;
 
-        let id = id_of_timed_job(name);
+        let id = id_of_timed_job(name, Some(&node.data));
         let mut update = JobUpdate::new(id);
         if directory == JobDirectory::Dead {
             update.attempts = Some(0);
         }
         let data = update.apply_to(&node.data)?;
         Ok(Some(JobChange {
+            name: name.to_owned(),
             bytes: data.len(),
             delete: zk.delete(path).version(node.stat.version),
             create: Some(self.create_job(JobTarget::Ready, id, data).acl(acl)),
         }))
     }
 
-    /// Changes each job that no other client has changed first. Returns their number.
-    async fn commit_each_possible(&self, zk: &Handle, changes: Vec<JobChange>) -> Result<usize> {
-        let mut changed = 0;
+    /// Changes each job that no other client has changed first. Returns their names.
+    async fn commit_each_possible(
+        &self,
+        zk: &Handle,
+        changes: Vec<JobChange>,
+    ) -> Result<BTreeSet<String>> {
+        let mut changed = BTreeSet::new();
         for batch in self.split_into_batches(changes, |change| change.bytes) {
             if self.commit_changes(zk, &batch).await? {
-                changed += batch.len();
+                changed.extend(batch.into_iter().map(|change| change.name));
             } else if batch.len() > 1 {
                 let commits =
                     Vec::from_iter(batch.chunks(1).map(|one| self.commit_changes(zk, one)));
-                let commits = stream::iter(commits).buffered(CONCURRENT_REQUESTS_MAX);
-                let are_applied: Vec<_> = commits.try_collect().await?;
-                changed += are_applied
-                    .into_iter()
-                    .filter(|is_applied| *is_applied)
-                    .count();
+                let are_applied: Vec<_> = pipeline(commits).try_collect().await?;
+                let results = batch.into_iter().zip(are_applied);
+                let applied = results.filter(|(_, is_applied)| *is_applied);
+                changed.extend(applied.map(|(change, _)| change.name));
             }
         }
         Ok(changed)
@@ -301,8 +304,9 @@ impl JobStore {
 }
 
 impl JobChange {
-    const fn deletion(delete: Delete) -> Self {
+    fn deletion(name: &str, delete: Delete) -> Self {
         Self {
+            name: name.to_owned(),
             delete,
             create: None,
             bytes: 0,

@@ -5,6 +5,7 @@
 //! knows that an attempt has ended without a result. The write adds no byte, so a full quota allows
 //! it.
 
+use std::iter::repeat_n;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use futures::future::try_join;
 use rand::RngExt;
 use tracing::{error, warn};
 use zk_client::ops::TxnOp;
-use zk_client::{CodecError, Handle, Stat, TxnResult};
+use zk_client::{CodecError, Handle, Stat, Txn, TxnResult};
 
 use super::JobId;
 use super::document::{JobDocument, JobFailure, JobUpdate};
@@ -89,10 +90,7 @@ impl ClaimedJob {
         let writes = jobs
             .iter()
             .map(|job| zk.set(job.path(), job.data()).version(0));
-        let results = writes
-            .fold(zk.txn(), zk_client::Txn::op)
-            .commit_once()
-            .await?;
+        let results = writes.fold(zk.txn(), Txn::op).commit_once().await?;
         for (job, result) in jobs.iter_mut().zip(results) {
             job.claimed.node.stat.version = 1;
             if let TxnResult::Set(stat) = result {
@@ -103,14 +101,14 @@ impl ClaimedJob {
         Ok(())
     }
 
-    /// Deletes the job, and counts it in the version of `done`. Returns the Stat of that znode,
-    /// unless the reply was lost.
-    pub(super) async fn finish(&self) -> Result<Option<Stat>> {
-        let count = self
-            .store
-            .zk
-            .set(self.store.path_of(JobDirectory::Done), "");
-        Ok(match self.remove_with(count.into()).await? {
+    /// Deletes all these jobs or none, and counts each in the version of `done`. Returns the Stat
+    /// of that znode, unless the reply was lost.
+    pub(super) async fn finish_all(jobs: &[&Self]) -> Result<Option<Stat>> {
+        let Some(Self { store, .. }) = jobs.first() else {
+            return Ok(None);
+        };
+        let count = store.zk.set(store.path_of(JobDirectory::Done), "");
+        Ok(match Self::remove_all_with(jobs, count.into()).await? {
             Some(TxnResult::Set(stat)) => Some(stat),
             _ => None,
         })
@@ -127,7 +125,7 @@ impl ClaimedJob {
         let acl = zk.read_acl_for_move(&self.path()).await?;
         let data = JobUpdate::new(self.id).apply_to(self.data())?;
         let create = self.store.create_job(target, self.id, data);
-        self.remove_with(create.acl(acl).into()).await.map(drop)
+        self.remove_with(create.acl(acl).into()).await
     }
 
     /// Records an attempt of this worker that has failed.
@@ -197,7 +195,7 @@ impl ClaimedJob {
         let id = self.id;
         let mut update = JobUpdate::new(id);
         update.attempts = Some(failures);
-        update.last_error = Some(JobFailure::new(error.to_string(), host, now));
+        update.last_error = Some(JobFailure::new(error.message(), host, now));
         let create = self
             .store
             .create_job(target, id, update.apply_to(self.data())?);
@@ -229,41 +227,54 @@ impl ClaimedJob {
         }
     }
 
-    /// Deletes the job and its claim, and applies `op` in the same transaction. Returns the result
-    /// of `op`. The transaction is sent even if the lease has expired locally, because the claim
-    /// may still exist on the servers.
-    async fn remove_with(&self, op: TxnOp) -> Result<Option<TxnResult>> {
-        let ClaimedNode { node, claim, .. } = &self.claimed;
-        // The term ends first, so that the deletion of the claim does not count as a loss.
-        self.term().end(LossReason::Released);
-        let zk = self.session();
-        let txn = claim.add_release_to_txn(item_txn(&zk));
-        let txn = txn.op(zk.delete(self.path()).version(node.stat.version));
-        let op_index = txn.len();
-        let txn = txn.op(op);
+    /// Deletes the job and its claim, and applies `op` in the same transaction.
+    async fn remove_with(&self, op: TxnOp) -> Result<()> {
+        Self::remove_all_with(&[self], op).await.map(drop)
+    }
 
-        // A claim is named after its job, so the znode at this path may by now be another worker's
-        // claim. The czxid tells them apart.
-        let own_claim = claim.first_node();
-        let expected = [ExpectedNode::new(
-            &zk,
-            own_claim.path().to_owned(),
-            own_claim.stat().czxid,
-        )];
+    /// Deletes the jobs and their claims, and applies `op` once for each, all in one transaction.
+    /// Returns the last result of `op`. The transaction is sent even if the lease has expired
+    /// locally, because the claims may still exist on the servers.
+    async fn remove_all_with(jobs: &[&Self], op: TxnOp) -> Result<Option<TxnResult>> {
+        let Some(first) = jobs.first() else {
+            return Ok(None);
+        };
+        let zk = first.session();
+        let mut txn = item_txn(&zk);
+        let mut claims = Vec::new();
+        for job in jobs {
+            let ClaimedNode { node, claim, .. } = &job.claimed;
+            // The term ends first, so that the deletion of the claim does not count as a loss.
+            job.term().end(LossReason::Released);
+            // In the other order, idle workers would see the job without a claim for a moment.
+            txn = txn.op(zk.delete(job.path()).version(node.stat.version));
+            txn = claim.add_release_to_txn(txn);
+            // A claim is named after its job, so the znode at this path may by now be another
+            // worker's claim. The czxid tells them apart.
+            let own = claim.first_node();
+            claims.push(ExpectedNode::new(
+                &zk,
+                own.path().to_owned(),
+                own.stat().czxid,
+            ));
+        }
+        let op_index = txn.len();
+        let txn = repeat_n(op, jobs.len()).fold(txn, Txn::op);
+
         loop {
-            match commit_if_present(&zk, txn.clone(), &expected).await {
+            match commit_if_present(&zk, &txn, &claims).await {
                 Ok(Some(mut results)) => return Ok(results.pop()),
                 Ok(None) => break,
                 Err(Error::Client(error)) if is_missing(&error) => {
                     if error.txn_index() != Some(op_index) {
                         break;
                     }
-                    self.store.create_directories(&zk).await?;
+                    first.store.create_directories(&zk).await?;
                 }
                 Err(error) => return Err(error),
             }
         }
-        Err(self.term().rejected_write_loss().into())
+        Err(first.term().rejected_write_loss().into())
     }
 
     /// The session of the claim. Its requests fail after the claim has expired.

@@ -3,10 +3,13 @@
 //! A worker deletes a dead letter only if its listing has enough newer ones. So no worker deletes
 //! one of the newest, however many workers act at once and however old their listings are.
 
+use futures::TryStreamExt;
 use tracing::warn;
-use zk_client::Handle;
+use zk_client::__private::pipeline;
+use zk_client::{ErrorKind, Handle};
 
-use super::record::id_of_timed_job;
+use super::JobId;
+use super::record::{id_of_timed_job, parse_id_in_name};
 use super::store::{BATCH_JOBS_MAX, JobStore};
 use crate::error::Result;
 use crate::handler::metrics::add_deleted_dead_letters;
@@ -38,7 +41,7 @@ pub(super) async fn limit_dead_letters(store: &JobStore) -> Result<()> {
 async fn delete_excess(store: &JobStore, zk: &Handle, limit: usize) -> Result<()> {
     let path = store.path_of(JobDirectory::Dead);
     while count_children(zk, &path).await? > limit + limit / EXCESS_DIVISOR {
-        let mut oldest = store.list_timed_names(zk, JobDirectory::Dead).await?;
+        let mut oldest = store.list_job_names(zk, JobDirectory::Dead).await?;
         oldest.truncate(oldest.len().saturating_sub(limit));
         if oldest.is_empty() {
             // The other children have foreign names.
@@ -52,17 +55,33 @@ async fn delete_excess(store: &JobStore, zk: &Handle, limit: usize) -> Result<()
 /// After a conflict, another worker is deleting the same dead letters.
 async fn delete_until_conflict(store: &JobStore, zk: &Handle, names: &[String]) -> Result<()> {
     for batch in names.chunks(BATCH_JOBS_MAX) {
+        let reads = Vec::from_iter(batch.iter().map(|name| read_id(store, zk, name)));
+        let ids: Vec<_> = pipeline(reads).try_collect().await?;
         let deletions = store.to_deletions(JobDirectory::Dead, batch);
         if !store.commit_changes(zk, &deletions).await? {
             break;
         }
         add_deleted_dead_letters(&store.path, batch.len() as u64);
-        for name in batch {
+        for id in ids {
             warn!(
-                path = store.path, id = %id_of_timed_job(name),
+                path = store.path, %id,
                 "deleted the oldest dead letter, because the queue has more than max_dead_letters"
             );
         }
     }
     Ok(())
+}
+
+/// Reads the dead letter only if its name has no id.
+async fn read_id(store: &JobStore, zk: &Handle, name: &str) -> Result<JobId> {
+    if let Some(id) = parse_id_in_name(name) {
+        return Ok(id);
+    }
+    match zk.get(store.job_path(JobDirectory::Dead, name)).await {
+        Ok(node) => Ok(id_of_timed_job(name, Some(&node.data))),
+        Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NoAuth) => {
+            Ok(id_of_timed_job(name, None))
+        }
+        Err(error) => Err(error.into()),
+    }
 }

@@ -6,7 +6,9 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use humantime::format_rfc3339_millis;
 use serde::{Deserialize, Serialize, Serializer};
+use serde_json::json;
 use serde_json::value::RawValue;
+use zk_client::__private::{describe_json_error, encode_json, skip_byte_order_mark};
 use zk_client::CodecError;
 
 use super::JobId;
@@ -15,6 +17,9 @@ use crate::layout::json::set_fields;
 
 /// The most bytes of an error that a job keeps.
 const ERROR_BYTES_MAX: usize = 1000;
+
+/// Texts that a job carries beside its arguments, such as the context of a trace.
+pub type JobMeta = BTreeMap<String, String>;
 
 /// The last failed attempt of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,9 +66,12 @@ fn serialize_in_ms<S: Serializer>(time: &Option<SystemTime>, out: S) -> Result<S
 /// The fields of a stored job that this version knows.
 #[derive(Debug)]
 pub(super) struct JobDocument<'a> {
-    /// `None` if the field is missing, or is no UUID.
+    /// The UUID in `zk_job_id`, or else in `id`.
     pub(super) id: Option<JobId>,
+    /// Whether the field `id` has a value of any kind.
+    has_id_field: bool,
     pub(super) args: &'a RawValue,
+    pub(super) meta: JobMeta,
     /// The number of failed attempts.
     pub(super) attempts: u32,
     pub(super) last_error: Option<JobFailure>,
@@ -71,21 +79,39 @@ pub(super) struct JobDocument<'a> {
 
 impl<'a> JobDocument<'a> {
     pub(super) fn parse(data: &'a [u8]) -> Result<Self, CodecError> {
-        let invalid = |error| CodecError::new(format!("{EXPECTED_DOCUMENT}: {error}"));
+        let invalid = |error| {
+            let error = describe_json_error(&error);
+            CodecError::new(format!("{EXPECTED_DOCUMENT}: {error}"))
+        };
+        let data = skip_byte_order_mark(data)?;
         let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(data).map_err(invalid)?;
         let text_of = |name| fields.get(name).map_or("null", |value| value.get());
         let attempts: Option<u32> = serde_json::from_str(text_of("attempts")).map_err(invalid)?;
         // An id or an error in another format must not keep the job from running.
         let last_error = serde_json::from_str(text_of("last_error")).ok();
+        let id_in = |name| serde_json::from_str(text_of(name)).ok();
         Ok(Self {
-            id: serde_json::from_str(text_of("id")).ok(),
+            id: id_in("zk_job_id").or_else(|| id_in("id")),
+            has_id_field: text_of("id") != "null",
             args: fields
                 .get("args")
                 .ok_or_else(|| CodecError::new(EXPECTED_DOCUMENT))?,
+            meta: fields
+                .get("meta")
+                .map(|meta| parse_meta(meta))
+                .unwrap_or_default(),
             attempts: attempts.unwrap_or(0),
             last_error: last_error.map(JobFailure::shorten),
         })
     }
+}
+
+/// Another producer may use the field for other data, which must not keep the job from running.
+fn parse_meta(meta: &RawValue) -> JobMeta {
+    let fields: BTreeMap<String, &RawValue> = serde_json::from_str(meta.get()).unwrap_or_default();
+    let parse_text =
+        |(key, value): (_, &RawValue)| Some((key, serde_json::from_str(value.get()).ok()?));
+    fields.into_iter().filter_map(parse_text).collect()
 }
 
 const EXPECTED_DOCUMENT: &str = "expected a JSON object with the field args";
@@ -97,21 +123,20 @@ pub fn is_job_document(data: &[u8]) -> bool {
 }
 
 /// Encodes a job that has had no attempt.
-pub(super) fn encode_new_job(id: JobId, args: &impl Serialize) -> Result<Bytes> {
-    #[derive(Serialize)]
-    struct NewDocument<A> {
-        id: JobId,
-        args: A,
+pub(super) fn encode_new_job(id: JobId, args: &impl Serialize, meta: &JobMeta) -> Result<Bytes> {
+    // A worker decodes the arguments alone, so the document adds no level to their nesting.
+    let args = encode_json(args)?;
+    if meta.is_empty() {
+        return Ok(format!(r#"{{"id":"{id}","args":{args}}}"#).into());
     }
-    Ok(serde_json::to_vec(&NewDocument { id, args })
-        .map_err(CodecError::new)?
-        .into())
+    let meta = encode_json(meta)?;
+    Ok(format!(r#"{{"id":"{id}","args":{args},"meta":{meta}}}"#).into())
 }
 
-/// The fields that a move writes. Each move writes the id, because another program may have added
-/// the job without a valid one.
+/// The fields that a move writes.
 #[derive(Debug, Serialize)]
 pub(super) struct JobUpdate {
+    #[serde(skip)]
     id: JobId,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) attempts: Option<u32>,
@@ -128,12 +153,21 @@ impl JobUpdate {
         }
     }
 
-    /// Data that is no job stays as it is, so that an operator can inspect it.
+    /// Also stores the id if the document lacks it. A value in `id` belongs to the producer, so it
+    /// stays. Data that is no job stays as it is, so that an operator can inspect it.
     pub(super) fn apply_to(&self, data: &Bytes) -> Result<Bytes> {
-        if !is_job_document(data) {
+        let Ok(document) = JobDocument::parse(data) else {
             return Ok(data.clone());
+        };
+        let updated = set_fields(data, self)?;
+        if document.id == Some(self.id) {
+            return Ok(updated.into());
         }
-        Ok(set_fields(data, self)?.into())
+        let id_field = match document.has_id_field || document.id.is_some() {
+            true => json!({ "zk_job_id": self.id }),
+            false => json!({ "id": self.id }),
+        };
+        Ok(set_fields(&updated, &id_field)?.into())
     }
 }
 
@@ -167,6 +201,17 @@ mod tests {
     #[test]
     fn a_long_error_ends_between_two_characters() {
         assert_eq!(failure(&"€".repeat(5000)).message, "€".repeat(333));
+    }
+
+    #[test]
+    fn only_the_texts_of_an_object_count_as_meta() {
+        for (meta, count) in [(r#"{"a":"b","n":1,"o":{}}"#, 1), ("[1]", 0), ("null", 0)] {
+            let text = format!(r#"{{"args":1,"meta":{meta}}}"#);
+            assert_eq!(
+                JobDocument::parse(text.as_bytes()).unwrap().meta.len(),
+                count
+            );
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::time::Duration;
 
-use super::JobId;
+use super::{JobId, JobMeta};
 use crate::guard::term::Term;
 
 /// One attempt of a job. It dereferences to the [`Term`] of its claim. Each attempt of a job has a
@@ -22,6 +22,7 @@ pub struct Job<T> {
     pub(super) term: Term,
     pub(super) id: JobId,
     pub(super) args: T,
+    pub(super) meta: JobMeta,
     pub(super) attempt: u32,
 }
 
@@ -37,6 +38,12 @@ impl<T> Job<T> {
     #[must_use]
     pub const fn args(&self) -> &T {
         &self.args
+    }
+
+    /// The texts that the producer has [added](crate::JobQueue::with_meta) to the job.
+    #[must_use]
+    pub const fn meta(&self) -> &JobMeta {
+        &self.meta
     }
 
     /// Returns the arguments. The claim lasts until the handler returns.

@@ -10,22 +10,27 @@
 //! job, and a job that waits for its retry delays no other job. [`JobQueue`] has the guarantees.
 
 pub(crate) mod actions;
+pub(crate) mod actions_by_id;
+mod attempt;
 mod claimed_job;
+mod claimer;
 mod dead_letter_limit;
 pub(crate) mod document;
+mod finisher;
 mod id;
-mod inspection;
+pub(crate) mod inspection;
 mod job;
 mod mover;
 mod options;
 mod pause;
 pub(crate) mod record;
 mod renewal;
+mod search;
 mod slowdown;
 mod store;
 mod worker;
 
-pub use document::JobFailure;
+pub use document::{JobFailure, JobMeta};
 pub use id::JobId;
 pub use inspection::{JobState, JobStats};
 pub use job::Job;
@@ -39,6 +44,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tracing::Span;
 use zk_client::{AsHandle, Txn};
 
 use crate::error::Result;
@@ -46,7 +52,9 @@ use crate::handler::JobError;
 use crate::support::arguments::check_delay;
 use crate::support::clock::wall_clock_now;
 use actions::{JobAction, change_all_jobs};
+use actions_by_id::change_one_job;
 use store::{JobStore, JobTarget};
+use worker::SpanHook;
 
 /// A queue of jobs with arguments of the type `T`. Any number of workers run them.
 ///
@@ -101,15 +109,13 @@ use store::{JobStore, JobTarget};
 ///
 /// ```json
 /// {"id":"0b8e6c2a-5d0f-4c57-9a43-7f1e2d3c4b5a","args":{"image":17},"attempts":1,
-///  "last_error":{"host":"web-3","message":"timed out"}}
+///  "meta":{"tenant":"acme"},"last_error":{"host":"web-3","message":"timed out"}}
 /// ```
 ///
 /// Another program can choose a unique UUID as the `id`. Without one, all clients derive the same
-/// id from the job's znode, and the first move stores it in place of any other `id`. For a delayed
-/// or dead job, the id in its name decides.
-///
-/// Numbers arrive unchanged, but JSON has neither NaN nor infinity. Such an `f32` or `f64` is
-/// stored as `null`, so **no worker can decode the job**, or an `Option` arrives as `None`.
+/// id from the job's znode, and the first move stores it. No move overwrites an `id`: if it is no
+/// UUID, the job's id goes into the field `zk_job_id`. If the name of a delayed or dead job has an
+/// id, that one decides.
 ///
 /// Do not edit a job in `ready`. A write raises its version, which the workers take for an attempt
 /// that has crashed. Use [`purge`](Self::purge) to empty a queue that is in use.
@@ -119,10 +125,11 @@ use store::{JobStore, JobTarget};
 ///   a queue for thousands of waiting jobs, not for millions.
 /// - A job has at most half of [`max_request_bytes`](zk_client::ClientConfig::max_request_bytes),
 ///   which is 512 KiB by default.
-/// - A worker claims and begins its jobs in batches. Finishing a job takes a read and a write.
-/// - An idle worker receives about 350 bytes for each job, and claims it after a random delay of up
-///   to 50 ms. With `zk-server`, a worker neither lists nor watches a backlog, unless it skips a
-///   job that it cannot decode or write.
+/// - A worker claims, reads, begins and finishes its jobs in batches. It claims the next jobs while
+///   it records the last ones, so these count as running for one more round trip.
+/// - An idle worker receives about 350 bytes for each job. If there are other idle workers, it
+///   claims the job after a random delay of up to 50 ms. With `zk-server`, a worker neither lists
+///   nor watches a backlog, unless it skips a job that it cannot decode or write.
 /// - While a job is delayed, each worker reads the ensemble's clock every 30 s, which is one write.
 /// - A directory has 2³¹ sequence numbers. When `ready` has used half of them, a worker deletes it
 ///   and creates it again with its jobs, in one transaction. The worker waits with this until the
@@ -131,10 +138,12 @@ use store::{JobStore, JobTarget};
 ///
 /// # ACLs and quotas
 /// A worker needs READ, WRITE, CREATE and DELETE on `path`, and READ and WRITE on the jobs. The
-/// directories get a copy of the ACL of `path`, and a job gets the ACL of its producer's handle.
-/// Once the directories exist, a producer needs only CREATE on `ready` and `delayed`. With
+/// directories get a copy of the ACL of `path`, and so does a job, unless its producer has
+/// [chosen an ACL](crate#acls-of-new-znodes). Once the directories exist, a producer needs only
+/// CREATE on `ready` and `delayed`. Without a chosen ACL, or with
 /// [`max_jobs`](JobQueueOptions::max_jobs), it also needs READ on them. An operator needs the
-/// rights of a worker, but only DELETE and READ on a directory to delete its jobs.
+/// rights of a worker, but only DELETE and READ on a directory to delete its jobs. For ready jobs,
+/// it also needs READ on `running`, and READ on a job to find it by its id.
 ///
 /// Beginning and finishing a job need no bytes of a quota, and the claim is one empty znode. If a
 /// full quota refuses a claim or a move, the job waits where it is, and the workers log a warning.
@@ -145,11 +154,14 @@ use store::{JobStore, JobTarget};
 ///
 /// # Metrics
 /// With the feature `metrics`, each worker exports the numbers of [`stats`](Self::stats) every
-/// 15 s, which costs one write while a job is ready. The counter `zk_recipes_jobs_total` counts the
+/// 15 s, which costs one write while a job is ready. In a state with more than ten znodes, these
+/// numbers include the znodes that are no jobs. The counter `zk_recipes_jobs_total` counts the
 /// attempts by `result`: `done`, `failed`, `dead`, `snoozed`, `interrupted` or `lost`. The
 /// [crate's documentation](crate) lists all metrics.
 pub struct JobQueue<T> {
     store: Arc<JobStore>,
+    meta: JobMeta,
+    span_hook: Option<SpanHook>,
     args: PhantomData<fn(T) -> T>,
 }
 
@@ -169,12 +181,50 @@ impl<T> JobQueue<T> {
     ) -> Self {
         Self {
             store: Arc::new(JobStore::new(zk.as_handle(), path.into(), options)),
+            meta: JobMeta::new(),
+            span_hook: None,
             args: PhantomData,
         }
     }
 
+    /// Returns a clone that adds these texts to each job that it puts. A job keeps them through all
+    /// its retries, and they count towards its size. This call is cheap, so make it for each put.
+    ///
+    /// ```
+    /// # use zk_recipes::{job_queue::*, *};
+    /// # zk_testkit::run_example(async |zk, _| {
+    /// let jobs = JobQueue::<u64>::new(&zk, "/jobs/resize");
+    /// jobs.with_meta([("tenant", "acme")]).put(&17).await?;
+    /// assert_eq!(jobs.list(JobState::Ready, 1).await?[0].meta["tenant"], "acme");
+    /// # Ok(()) });
+    /// ```
+    #[must_use]
+    pub fn with_meta(
+        &self,
+        meta: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
+    ) -> Self {
+        let mut queue = self.clone();
+        let entries = meta.into_iter();
+        queue
+            .meta
+            .extend(entries.map(|(key, value)| (key.into(), value.into())));
+        queue
+    }
+
+    /// Returns a clone whose worker calls `hook` before each attempt, with the span `job` and the
+    /// job's [meta](Self::with_meta). Nothing has entered the span yet, so the hook can set its
+    /// parent. [The guide](crate::guide::jobs#trace-a-job) shows that with OpenTelemetry. If the
+    /// hook panics, the worker logs a warning, and the attempt still runs.
+    #[must_use]
+    pub fn with_span_hook(&self, hook: impl Fn(&Span, &JobMeta) + Send + Sync + 'static) -> Self {
+        Self {
+            span_hook: Some(Arc::new(hook)),
+            ..self.clone()
+        }
+    }
+
     /// Counts the jobs in each state. The counts are read together, so they are consistent with
-    /// each other.
+    /// each other. The call also lists the names, to leave out the znodes that are no jobs.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
@@ -182,11 +232,16 @@ impl<T> JobQueue<T> {
     /// # Cancel safety
     /// Yes.
     pub async fn stats(&self) -> Result<JobStats> {
-        self.store.read_stats().await
+        self.store.read_stats(usize::MAX).await
     }
 
     /// Reads the first `limit` jobs in a state, ordered by their [time](JobRecord::time). The
-    /// arguments stay JSON, so this also shows jobs that this version cannot decode.
+    /// arguments stay JSON, so this also shows jobs that this version cannot decode. A job that
+    /// this client may not read has [a record that says so](JobRecord::is_readable).
+    ///
+    /// With `zk-server`, the cost for ready jobs and dead letters does not grow with the backlog.
+    /// The call takes the dead letters that were stored first, so it can leave out one whose worker
+    /// has stored it very late. For delayed jobs, it lists all names.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
@@ -202,7 +257,8 @@ impl<T> JobQueue<T> {
     /// and a dead letter begins again with attempt 1.
     ///
     /// Returns `false` if there is no such job, for example because it is ready, running or done.
-    /// The call lists the names of the delayed and the dead jobs, and reads only this job.
+    /// The call lists the names of the delayed and the dead jobs. It reads other jobs only if a
+    /// name has no id.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request, or if this client
@@ -211,7 +267,7 @@ impl<T> JobQueue<T> {
     /// # Cancel safety
     /// If you drop the future, the job is either ready or where it was.
     pub async fn retry(&self, id: JobId) -> Result<bool> {
-        self.store.change_by_id(JobAction::Retry, id).await
+        change_one_job(self, JobAction::Retry, id).await
     }
 
     /// [Retries](Self::retry) all dead letters, or all delayed jobs that have a failed attempt. So
@@ -220,18 +276,24 @@ impl<T> JobQueue<T> {
     /// The call acts on one listing, so it ends even if the jobs fail again at once.
     ///
     /// # Errors
-    /// As [`retry`](Self::retry); some jobs may be ready by then.
+    /// As [`retry`](Self::retry); some jobs may be ready by then. If this client may not read a
+    /// job, or cannot copy its ACL, the call first retries all other jobs. It then returns the
+    /// error of the first such job, and logs those of the others.
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for another state.
     ///
     /// # Cancel safety
     /// If you drop the future, each job is either ready or where it was.
     pub async fn retry_all(&self, state: JobState) -> Result<usize> {
-        change_all_jobs(self, JobAction::Retry, state, drop).await
+        let progress = change_all_jobs(self, JobAction::Retry, state, |_| {}).await?;
+        progress.into_result()
     }
 
-    /// Deletes the delayed or dead job with this id. If this returns `true`, the job never runs
-    /// again. If it returns `false`, there is no such job: it may be ready, running or done. The
-    /// call lists the names of the delayed and the dead jobs, and reads no job.
+    /// Deletes the ready, delayed or dead job with this id. If this returns `true`, the job never
+    /// runs again. It returns `false` if a worker has claimed the job or has begun its attempt, or
+    /// if there is no such job among those that this client may read.
+    ///
+    /// The call first searches as [`retry`](Self::retry) does. If that finds nothing, it reads the
+    /// ready jobs until it meets this one.
     ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
@@ -239,7 +301,7 @@ impl<T> JobQueue<T> {
     /// # Cancel safety
     /// If you drop the future, the job may have been deleted.
     pub async fn delete(&self, id: JobId) -> Result<bool> {
-        self.store.change_by_id(JobAction::Delete, id).await
+        change_one_job(self, JobAction::Delete, id).await
     }
 
     /// Deletes all ready, all delayed or all dead jobs, and returns their number. It leaves a ready
@@ -255,16 +317,21 @@ impl<T> JobQueue<T> {
     /// # Cancel safety
     /// If you drop the future, some of the jobs may have been deleted.
     pub async fn purge(&self, state: JobState) -> Result<usize> {
-        change_all_jobs(self, JobAction::Delete, state, drop).await
+        let progress = change_all_jobs(self, JobAction::Delete, state, |_| {}).await?;
+        progress.into_result()
     }
 
     /// Pauses the queue for all workers, also for those that start later. The jobs that are
     /// [running](JobState::Running) when this returns can finish, and no other job begins. Puts
     /// continue, and delayed jobs still become ready. Does nothing if the queue is paused.
     ///
+    /// The call takes effect once, even if a reply is lost. So it never undoes a later
+    /// [`resume`](Self::resume).
+    ///
     /// # Errors
-    /// [`Error::Client`](crate::Error::Client) if a server refuses a request. It is safe to retry
-    /// the call. The pause is an empty znode, so a full quota on the number of znodes refuses it.
+    /// [`Error::Client`](crate::Error::Client) if a server refuses a request. The pause is an empty
+    /// znode, so a full quota on the number of znodes refuses it. The outcome is
+    /// [unknown](zk_client::Outcome::Unknown) only as for [`put`](Self::put).
     ///
     /// # Cancel safety
     /// If you drop the future, the queue may be paused.
@@ -272,10 +339,12 @@ impl<T> JobQueue<T> {
         self.store.pause().await
     }
 
-    /// Ends a [pause](Self::pause). Does nothing if the queue is not paused.
+    /// Ends a [pause](Self::pause). Does nothing if the queue is not paused. The call takes effect
+    /// once, so it never ends a later pause.
     ///
     /// # Errors
-    /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
+    /// [`Error::Client`](crate::Error::Client) if a server refuses a request. The outcome is
+    /// [unknown](zk_client::Outcome::Unknown) only as for [`put`](Self::put).
     ///
     /// # Cancel safety
     /// If you drop the future, the pause may have ended.
@@ -287,10 +356,11 @@ impl<T> JobQueue<T> {
 impl<T: Serialize> JobQueue<T> {
     /// Adds a job exactly once, even if a reply is lost, and returns its id. With
     /// [`max_jobs`](JobQueueOptions::max_jobs), this waits until the queue has room, and logs a
-    /// warning after 10 s. The arguments must [contain no NaN](JobQueue#znodes).
+    /// warning after 10 s.
     ///
     /// # Errors
-    /// [`Error::Codec`](crate::Error::Codec) if the arguments cannot be encoded, or are too large.
+    /// [`Error::Codec`](crate::Error::Codec) if the arguments are too large, or contain NaN,
+    /// infinity or more than 127 levels of nesting.
     /// [`Error::Client`](crate::Error::Client) if a server refuses the job. The outcome is
     /// [unknown](zk_client::Outcome::Unknown) only if the session ends before a server has replied,
     /// or if the ACLs allow no marker.
@@ -298,7 +368,7 @@ impl<T: Serialize> JobQueue<T> {
     /// # Cancel safety
     /// If you drop the future, the job may have been added.
     pub async fn put(&self, args: &T) -> Result<JobId> {
-        let job = self.store.encode_job(args)?;
+        let job = self.store.encode_job(args, &self.meta)?;
         self.store.put(JobTarget::Ready, job).await
     }
 
@@ -317,7 +387,7 @@ impl<T: Serialize> JobQueue<T> {
     where
         T: 'a,
     {
-        let jobs = self.store.encode_jobs(jobs)?;
+        let jobs = self.store.encode_jobs(jobs, &self.meta)?;
         self.store.put_all(JobTarget::Ready, jobs).await
     }
 
@@ -332,7 +402,7 @@ impl<T: Serialize> JobQueue<T> {
     /// As [`put`](Self::put).
     pub async fn put_after(&self, delay: Duration, args: &T) -> Result<JobId> {
         check_delay(delay)?;
-        let job = self.store.encode_job(args)?;
+        let job = self.store.encode_job(args, &self.meta)?;
         let now = self.store.read_producer_clock().await?;
         self.store.put(JobTarget::Delayed(now + delay), job).await
     }
@@ -347,7 +417,7 @@ impl<T: Serialize> JobQueue<T> {
     /// As [`put`](Self::put).
     pub async fn put_at(&self, time: SystemTime, args: &T) -> Result<JobId> {
         check_delay(time.duration_since(wall_clock_now()).unwrap_or_default())?;
-        let job = self.store.encode_job(args)?;
+        let job = self.store.encode_job(args, &self.meta)?;
         self.store.put(JobTarget::Delayed(time), job).await
     }
 
@@ -378,7 +448,7 @@ impl<T: Serialize> JobQueue<T> {
     where
         T: 'a,
     {
-        let jobs = self.store.encode_jobs(jobs)?;
+        let jobs = self.store.encode_jobs(jobs, &self.meta)?;
         self.store.put_in_txn(txn, jobs).await
     }
 }
@@ -426,7 +496,7 @@ impl<T: DeserializeOwned> JobQueue<T> {
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        worker::run(&self.store, shutdown, handler).await
+        worker::run(&self.store, self.span_hook.clone(), shutdown, handler).await
     }
 }
 
@@ -434,6 +504,8 @@ impl<T> Clone for JobQueue<T> {
     fn clone(&self) -> Self {
         Self {
             store: Arc::clone(&self.store),
+            meta: self.meta.clone(),
+            span_hook: self.span_hook.clone(),
             args: PhantomData,
         }
     }

@@ -1,22 +1,26 @@
 //! Moves the delayed jobs that are due to the end of `ready`. Each worker does this.
 //!
-//! A worker lists `delayed` once, and follows its events. When a job is due, the worker waits for a
-//! random delay, and moves only if no other worker has begun meanwhile. So few moves collide, and
-//! no worker depends on another one. A move needs no claim: the name of a delayed job is never used
-//! again, so if two workers move the same job, the second one fails to delete it.
+//! A worker lists `delayed` once, and follows its events. It moves a due job at once, unless it has
+//! lost a race for a move. It then *stands by*: it moves only if no other worker has moved the
+//! first job during a random delay. So one worker does the moves, and none depends on another one.
+//!
+//! A move needs no claim: the name of a delayed job is never used again, so if two workers move the
+//! same job, the second one fails to delete it. The loser has read its batch in vain, so a batch
+//! begins with one job, and grows with each success.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
-use futures::future::{join_all, try_join};
+use futures::future::{join, join_all};
 use rand::RngExt;
 use tokio::time::{Instant, sleep, sleep_until};
+use tracing::field::display;
 use tracing::warn;
 use zk_client::{Acl, ErrorKind, Handle, Node, Outcome};
 
 use super::document::JobUpdate;
-use super::record::id_of_timed_job;
+use super::record::{id_of_timed_job, parse_id_in_name};
 use super::store::{BATCH_JOBS_MAX, JobStore, JobTarget, explain_full_quota, read_clock};
 use crate::error::Result;
 use crate::layout::{JobDirectory, parse_job_time};
@@ -26,8 +30,18 @@ use crate::support::attempts::{RetryExt, TaskBackoff};
 use crate::support::clock::{from_unix_ms, now};
 use crate::support::environment::{acl_poll_interval, rng};
 
-/// The longest random delay before a move. It is much longer than a move in a local network.
-const MOVE_DELAY_MAX: Duration = Duration::from_millis(100);
+/// The delay of a worker that stands by is between this time and twice this time. That is much
+/// longer than a move in a local network.
+const STANDBY_DELAY_MIN: Duration = Duration::from_millis(50);
+
+/// In a slow network, that delay is this many writes instead. A move takes about three.
+const STANDBY_WRITES: u32 = 8;
+
+/// A longer write has probably waited for a connection, and says nothing about the network.
+const WRITE_TIME_MAX: Duration = Duration::from_millis(250);
+
+/// The factor by which a batch grows after a success.
+const BATCH_GROWTH: usize = 4;
 
 /// Runs until the client is closed.
 pub(super) async fn move_due_jobs(store: &JobStore) -> Result<Infallible> {
@@ -50,6 +64,9 @@ async fn watch_and_move(store: &JobStore) -> Result<Infallible> {
         zk,
         skipped: BTreeSet::new(),
         clock: None,
+        write_time: Duration::ZERO,
+        is_standing_by: false,
+        batch_jobs: 1,
         next_poll_at: now() + acl_poll_interval(),
     };
     loop {
@@ -67,6 +84,11 @@ struct JobMover<'a> {
     skipped: BTreeSet<String>,
     /// A recent time of the ensemble's clock, and when this worker has received it.
     clock: Option<(SystemTime, Instant)>,
+    /// How long the last reading of the clock has taken.
+    write_time: Duration,
+    is_standing_by: bool,
+    /// The most jobs in the next move.
+    batch_jobs: usize,
     next_poll_at: Instant,
     backoff: TaskBackoff,
 }
@@ -86,7 +108,7 @@ enum MoveProgress {
 }
 
 impl JobMover<'_> {
-    /// Waits until the first job is due, and no other worker has moved it during a random delay.
+    /// Waits until the first job is due, and this worker should move it.
     async fn wait_for_turn(&mut self) -> Result<()> {
         loop {
             if self.next_poll_at <= now() {
@@ -98,7 +120,11 @@ impl JobMover<'_> {
                 None => Duration::MAX,
             };
             if wait.is_zero() {
-                sleep(MOVE_DELAY_MAX.mul_f64(rng().random())).await;
+                if !self.is_standing_by {
+                    return Ok(());
+                }
+                let delay = STANDBY_DELAY_MIN.max(self.write_time * STANDBY_WRITES);
+                sleep(rng().random_range(delay..2 * delay)).await;
                 if self.first_job().await? == first {
                     return Ok(());
                 }
@@ -149,7 +175,9 @@ impl JobMover<'_> {
     }
 
     async fn read_clock(&mut self) -> Result<SystemTime> {
+        let sent_at = now();
         let time = read_clock(&self.zk).await?;
+        self.write_time = (now() - sent_at).min(WRITE_TIME_MAX);
         self.clock = Some((time, now()));
         Ok(time)
     }
@@ -159,11 +187,8 @@ impl JobMover<'_> {
         let time = self.read_clock().await?;
         self.delayed.refresh_names().await?;
         let due = self.movable_jobs().take_while(|(due, _)| *due <= time);
-        let names: Vec<_> = due
-            .take(BATCH_JOBS_MAX)
-            .map(|(_, name)| name.clone())
-            .collect();
-        let is_full = names.len() == BATCH_JOBS_MAX;
+        let names = Vec::from_iter(due.take(self.batch_jobs).map(|(_, name)| name.clone()));
+        let is_full = names.len() == self.batch_jobs;
 
         let jobs = self.read_jobs(names).await?;
         for batch in self
@@ -174,40 +199,43 @@ impl JobMover<'_> {
                 return Ok(MoveProgress::Idle);
             }
         }
-        Ok(if is_full {
+        Ok(if is_full && !self.is_standing_by {
             MoveProgress::MayHaveMore
         } else {
             MoveProgress::Idle
         })
     }
 
+    /// Leaves the moves to the worker that was faster.
+    const fn stand_by(&mut self) {
+        self.is_standing_by = true;
+        self.batch_jobs = 1;
+    }
+
     /// Reads the due jobs. Leaves out those that are gone, and those that this worker may not read.
     async fn read_jobs(&mut self, names: Vec<String>) -> Result<Vec<DueJob>> {
-        let reads = join_all(names.iter().map(|name| self.read_job(name))).await;
+        let to_path = |name: &String| self.store.job_path(JobDirectory::Delayed, name);
+        let paths = Vec::from_iter(names.iter().map(to_path));
+        let acls = join_all(paths.iter().map(|path| self.zk.read_acl_for_move(path)));
+        let (nodes, acls) = join(self.zk.get_all(&paths), acls).await;
         let mut jobs = Vec::new();
-        for (name, read) in names.into_iter().zip(reads) {
+        for ((name, node), acl) in names.into_iter().zip(nodes).zip(acls) {
+            let read = node.and_then(|(node, _)| Ok((node, acl?)));
             match read {
-                Ok(job) => jobs.push(job),
+                Ok((node, acl)) => jobs.push(DueJob { name, node, acl }),
                 Err(error) if error.kind() == ErrorKind::NoNode => {
                     self.delayed.remove(name);
+                    self.stand_by();
                 }
                 Err(error) if error.kind() == ErrorKind::NoAuth => {
-                    let id = id_of_timed_job(&name);
-                    warn!(%id, %error, "cannot read a delayed job; leaving it to other workers");
+                    let id = parse_id_in_name(&name).map(display);
+                    warn!(id, %error, "cannot read a delayed job; leaving it to other workers");
                     self.skipped.insert(name);
                 }
                 Err(error) => return Err(error.into()),
             }
         }
         Ok(jobs)
-    }
-
-    async fn read_job(&self, name: &str) -> zk_client::Result<DueJob> {
-        let path = self.store.job_path(JobDirectory::Delayed, name);
-        let get = self.zk.get(&path).into_future();
-        let (node, acl) = try_join(get, self.zk.read_acl_for_move(&path)).await?;
-        let name = name.to_owned();
-        Ok(DueJob { name, node, acl })
     }
 
     /// After a refusal, this moves the jobs one by one, because a quota may have room for some.
@@ -228,12 +256,12 @@ impl JobMover<'_> {
         Ok(MoveProgress::Idle)
     }
 
-    async fn commit_moves(&self, jobs: &[DueJob]) -> Result<MoveProgress> {
-        let Self { store, zk, .. } = self;
+    async fn commit_moves(&mut self, jobs: &[DueJob]) -> Result<MoveProgress> {
+        let (store, zk) = (self.store, &self.zk);
         let mut txn = zk.txn();
         for DueJob { name, node, acl } in jobs {
             let delete = zk.delete(store.job_path(JobDirectory::Delayed, name));
-            let id = id_of_timed_job(name);
+            let id = id_of_timed_job(name, Some(&node.data));
             let data = JobUpdate::new(id).apply_to(&node.data)?;
             let create = store.create_job(JobTarget::Ready, id, data);
             txn = txn
@@ -241,12 +269,14 @@ impl JobMover<'_> {
                 .op(create.acl(acl.clone()));
         }
         let Err(error) = txn.await else {
+            self.is_standing_by = false;
+            self.batch_jobs = BATCH_JOBS_MAX.min(self.batch_jobs * BATCH_GROWTH);
             return Ok(MoveProgress::MayHaveMore);
         };
         let is_in_delete = error.txn_index().is_some_and(|index| index % 2 == 0);
         match error.kind() {
             // Another worker was faster, or an operator has changed a job.
-            ErrorKind::NoNode | ErrorKind::BadVersion if is_in_delete => {}
+            ErrorKind::NoNode | ErrorKind::BadVersion if is_in_delete => self.stand_by(),
             _ if is_missing(&error) => store.create_directories(zk).await?,
             // The events show whether the jobs have moved.
             _ if error.outcome() == Outcome::Unknown && error.is_transient() => {}

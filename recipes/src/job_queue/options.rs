@@ -1,7 +1,10 @@
 //! The options of a job queue, and the backoff that follows from them.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
+
+use tokio::sync::Semaphore;
 
 use crate::error::Result;
 use crate::handler::SHUTDOWN_GRACE_DEFAULT;
@@ -57,6 +60,11 @@ impl JobQueueOptions {
         check_duration("max_backoff", self.max_backoff)?;
         self.timeout
             .map_or(Ok(()), |timeout| check_duration("timeout", timeout))
+    }
+
+    /// One permit for each job that a worker runs at a time.
+    pub(super) fn new_permits(&self) -> Arc<Semaphore> {
+        Arc::new(Semaphore::new(self.concurrency.min(Semaphore::MAX_PERMITS)))
     }
 
     /// The possible delays after this many failed attempts, from 1. This is "equal jitter" in

@@ -9,30 +9,39 @@
 
 use futures::FutureExt;
 use tracing::info;
-use zk_client::{Handle, WatchItem, WatchStream};
+use zk_client::{Handle, Outcome, WatchItem, WatchStream};
 
 use super::store::JobStore;
 use crate::error::{Error, Result, is_applied};
 use crate::layout::{JOB_QUEUE_PAUSE, child_path};
-use crate::support::attempts::{Attempt, RetryExt, repeat, wait_for_event};
+use crate::support::attempts::{RetryExt, wait_for_event};
+use crate::support::creation::{create_once, read_presence};
 
 impl JobStore {
     pub(super) async fn pause(&self) -> Result<()> {
         self.check()?;
         let zk = self.zk.retrying();
-        // A server that lags may still have the znode of an earlier pause.
         zk.sync(&self.path).await?;
-        Ok(zk.ensure(child_path(&self.path, JOB_QUEUE_PAUSE)).await?)
+        while !create_once(&zk, &child_path(&self.path, JOB_QUEUE_PAUSE)).await? {
+            zk.ensure(&self.path).await?;
+        }
+        Ok(())
     }
 
     pub(super) async fn resume(&self) -> Result<()> {
         self.check()?;
         let zk = self.zk.retrying();
-        let delete = || async {
-            is_applied(zk.delete(child_path(&self.path, JOB_QUEUE_PAUSE)).await)?;
-            Ok(Attempt::Done(()))
-        };
-        repeat(&zk, delete).await
+        let path = child_path(&self.path, JOB_QUEUE_PAUSE);
+        match zk.txn().delete(&path).commit_once_without_results().await {
+            // A second delete could end a later pause.
+            Err(error) if error.outcome() == Outcome::Unknown => {
+                match read_presence(&zk, &path).await {
+                    Some(false) => Ok(()),
+                    Some(true) | None => Err(error.into()),
+                }
+            }
+            deleted => is_applied(deleted).map(drop),
+        }
     }
 }
 

@@ -14,8 +14,8 @@ use tracing::{info, warn};
 use zk_client::__private::has_hidden_hash;
 use zk_client::{Acl, Children, ErrorKind, Handle, Node, Stat, Txn};
 
-use super::document::{JobDocument, JobUpdate};
-use super::record::id_of_ready_job;
+use super::document::JobUpdate;
+use super::record::id_of_job;
 use super::store::{JobStore, JobTarget};
 use crate::error::{Error, Result, is_write_conflict};
 use crate::layout::{JobDirectory, QueueFormat};
@@ -153,6 +153,7 @@ async fn read_few_jobs(
         return Ok(None);
     }
     names.sort_by_cached_key(|name| QueueFormat::Simple.parse(name));
+    // All reads share one round trip, because any change of a job until the commit fails it.
     let jobs = try_join_all(names.iter().map(|name| ReadyJob::read(store, zk, name))).await?;
     let mut batches = store.split_into_batches(jobs, |job| job.node.data.len());
     if batches.len() > 1 {
@@ -192,7 +193,7 @@ impl ReadyJob {
             node,
             acl,
         } = self;
-        let id = id_of_ready_job(&name, &node, JobDocument::parse(&node.data).ok().as_ref());
+        let id = id_of_job(&name, Some(&node));
         let data = JobUpdate::new(id).apply_to(&node.data)?;
         let is_job = QueueFormat::Simple.parse(&name).is_some();
         if is_job && node.stat.version == 0 {

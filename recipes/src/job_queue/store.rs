@@ -12,11 +12,11 @@ use futures::future::try_join_all;
 use rand::RngExt;
 use serde::Serialize;
 use tokio::sync::Notify;
-use zk_client::__private::AclRule;
+use zk_client::__private::{AclRule, LeafKind};
 use zk_client::ops::Create;
 use zk_client::{CodecError, ErrorKind, Handle, Txn};
 
-use super::document::encode_new_job;
+use super::document::{JobMeta, encode_new_job};
 use super::{JobId, JobQueueOptions};
 use crate::error::{Error, Result};
 use crate::layout::{JobDirectory, QueueFormat, READY_JOB_PREFIX, child_path, timed_job_name};
@@ -27,7 +27,7 @@ use crate::support::attempts::RetryExt;
 use crate::support::clock::{from_unix_ms, to_unix_ms, wall_clock_now};
 use crate::support::environment::rng;
 
-/// The most jobs that a client moves or deletes in one transaction.
+/// The most jobs that a worker moves or deletes in one transaction.
 pub(super) const BATCH_JOBS_MAX: usize = 100;
 
 /// The state that a job queue shares with its clones and its workers.
@@ -59,7 +59,7 @@ pub(super) enum JobTarget {
 
 impl JobStore {
     pub(super) fn new(zk: &Handle, path: String, options: JobQueueOptions) -> Self {
-        let zk = zk.for_recipe(&path, AclRule::Directory);
+        let zk = zk.for_recipe(&path, AclRule::Jobs);
         let zk = zk.with_markers_down_to(&path);
         let path_of = |directory: JobDirectory| child_path(&path, directory.name());
         let mut ready_options = QueueOptions::default()
@@ -151,9 +151,9 @@ impl JobStore {
 /// How a producer adds jobs.
 impl JobStore {
     /// Gives the job an id. Refuses a job that a worker could not move.
-    pub(super) fn encode_job(&self, args: impl Serialize) -> Result<NewJob> {
+    pub(super) fn encode_job(&self, args: impl Serialize, meta: &JobMeta) -> Result<NewJob> {
         let id = JobId::random();
-        let document = encode_new_job(id, &args)?;
+        let document = encode_new_job(id, &args, meta)?;
         if document.len() > self.job_bytes_max() {
             let message = format!(
                 "the job has {} bytes, expected at most {}; store large data elsewhere, and pass \
@@ -169,8 +169,11 @@ impl JobStore {
     pub(super) fn encode_jobs(
         &self,
         jobs: impl IntoIterator<Item: Serialize>,
+        meta: &JobMeta,
     ) -> Result<Vec<NewJob>> {
-        jobs.into_iter().map(|args| self.encode_job(args)).collect()
+        jobs.into_iter()
+            .map(|args| self.encode_job(args, meta))
+            .collect()
     }
 
     pub(super) async fn put(&self, target: JobTarget, job: NewJob) -> Result<JobId> {
@@ -181,7 +184,9 @@ impl JobStore {
 
     pub(super) async fn put_all(&self, target: JobTarget, jobs: Vec<NewJob>) -> Result<Vec<JobId>> {
         self.check()?;
-        let (txn, ids) = self.add_creates(self.zk.retrying().txn(), target, jobs);
+        let (txn, ids) = self
+            .add_creates(self.zk.retrying().txn(), target, jobs)
+            .await?;
         self.ready.commit_when_items_fit(txn, ids.len()).await?;
         Ok(ids)
     }
@@ -198,15 +203,27 @@ impl JobStore {
         self.ready
             .commit_when_items_fit(zk.txn(), jobs.len())
             .await?;
-        Ok(self.add_creates(txn, JobTarget::Ready, jobs))
+        self.add_creates(txn, JobTarget::Ready, jobs).await
     }
 
-    fn add_creates(&self, txn: Txn, target: JobTarget, jobs: Vec<NewJob>) -> (Txn, Vec<JobId>) {
+    async fn add_creates(
+        &self,
+        txn: Txn,
+        target: JobTarget,
+        jobs: Vec<NewJob>,
+    ) -> Result<(Txn, Vec<JobId>)> {
+        let directory = self.path_of(match target {
+            JobTarget::Ready => JobDirectory::Ready,
+            JobTarget::Delayed(_) => JobDirectory::Delayed,
+            JobTarget::Dead(_) => JobDirectory::Dead,
+        });
+        let zk = self.zk.retrying();
+        let acl = zk.read_leaf_acl(&directory, LeafKind::Job).await?;
         let ids = jobs.iter().map(|job| job.id).collect();
         let creates = jobs
             .into_iter()
-            .map(|job| self.create_job(target, job.id, job.document));
-        (creates.fold(txn, Txn::op), ids)
+            .map(|job| self.create_job(target, job.id, job.document).acl(&*acl));
+        Ok((creates.fold(txn, Txn::op), ids))
     }
 
     /// Reads the ensemble's clock, or that of this host if the ACLs allow this client no marker.

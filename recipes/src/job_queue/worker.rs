@@ -1,50 +1,58 @@
 //! Runs a handler for the jobs of a queue.
 //!
 //! ```text
-//!  wait for free slots ─► claim a batch ─► record its begin ─► start the handlers ─┐
-//!           ▲──────────────────────────────────────────────────────────────────────┘
+//!  claim a batch ─► record its begin ─► run the handlers ─► record their results
+//!        ▲──────────────── a handler has returned Ok ──┘
 //! ```
 //!
-//! Each job takes a *slot*: a task that waits for the handler's task, and records its result. The
-//! slots run on the session's runtime and not on the application's, so a handler that blocks its
-//! thread still gets its timeout.
+//! These steps run at the same time, each for the jobs that are waiting for it. So the next claim
+//! travels beside the finishes of the last batch. It is not in their transaction, because a full
+//! quota refuses claims.
+//!
+//! Two limits follow from the option `concurrency`. A job has a *claim permit* from its claim until
+//! its handler has succeeded, and a *slot* from its begin until its result is recorded. So a crash
+//! costs at most that many jobs an attempt.
+//!
+//! A task waits for the handlers' tasks, and records their results. It runs on the session's
+//! runtime, not on the application's, so a handler that blocks its thread still gets its timeout.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::{join_all, try_join4};
+use futures::future::{BoxFuture, join_all, try_join, try_join4};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use serde::de::DeserializeOwned;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
-use tracing::{Instrument, debug, error_span};
-use zk_client::{CodecError, Outcome};
+use tracing::{Instrument, Span, debug, error_span, warn};
+use zk_client::{CodecError, Outcome, Stat};
 
+use super::attempt::{AttemptContext, NOT_RECORDED};
 use super::claimed_job::ClaimedJob;
+use super::claimer::{JobClaimer, Permit, PermittedNode};
 use super::document::JobDocument;
 use super::pause::PauseWatch;
-use super::slowdown::LastSuccess;
 use super::store::{JobStore, explain_full_quota};
-use super::{Job, dead_letter_limit, mover, renewal};
+use super::{Job, JobMeta, dead_letter_limit, mover, renewal};
 use crate::error::{Error, Result};
 use crate::handler::metrics::record_attempt;
-use crate::handler::{
-    AttemptEnd, HandlerResult, HandlerTask, JobError, RetryAdvice, Shutdown, call_application,
-};
+use crate::handler::{HandlerResult, HandlerTask, JobError, Shutdown, call_application};
 use crate::layout::JobDirectory;
-use crate::queue::claim_source::{ClaimSource, ClaimedNode};
-use crate::queue::consumer::Consumer;
 use crate::queue::state::is_missing;
 use crate::support::attempts::{RetryExt, TaskBackoff};
 use crate::support::clock::now;
 use crate::support::task::on_task_failure;
 
 const NOT_BEGUN: &str = "cannot begin the job; retrying after a backoff";
-const NOT_RECORDED: &str = "cannot record the result of the job, so its attempt counts as failed";
+
+/// See [`JobQueue::with_span_hook`](crate::JobQueue::with_span_hook).
+pub(super) type SpanHook = Arc<dyn Fn(&Span, &JobMeta) + Send + Sync>;
 
 /// Runs jobs until `signal` completes, or until the client is closed.
 pub(super) async fn run<T: DeserializeOwned, F>(
     store: &Arc<JobStore>,
+    span_hook: Option<SpanHook>,
     signal: impl Future,
     handler: impl FnMut(Job<T>) -> F,
 ) -> Result<()>
@@ -63,7 +71,7 @@ where
     let work = async {
         tokio::select! {
             biased;
-            result = run_jobs(store, &shutdown, handler) => result,
+            result = run_jobs(store, span_hook, &shutdown, handler) => result,
             Some(Err(error)) = maintenance => Err(error),
         }
     };
@@ -73,141 +81,166 @@ where
 /// Claims jobs until the shutdown, and then waits for the running ones.
 async fn run_jobs<T: DeserializeOwned, F>(
     store: &Arc<JobStore>,
+    span_hook: Option<SpanHook>,
     shutdown: &Shutdown,
-    mut handler: impl FnMut(Job<T>) -> F,
+    handler: impl FnMut(Job<T>) -> F,
 ) -> Result<()>
 where
     F: Future<Output = Result<(), JobError>> + Send + 'static,
 {
-    let start = Worker::start(store, shutdown).boxed();
-    let Some(worker) = shutdown.token.run_until_cancelled(start).await else {
+    let prepare = prepare_queue(store).boxed();
+    let Some(prepared) = shutdown.token.run_until_cancelled(prepare).await else {
         return Ok(());
     };
-    let mut worker = worker?;
-    while let Some(claimed) = shutdown
-        .token
-        .run_until_cancelled(worker.claim_jobs().boxed())
-        .await
-    {
-        let runnable = claimed?
-            .into_iter()
-            .filter_map(|node| worker.decode_job(node));
-        let runnable = runnable.collect();
-        // A shutdown must not interrupt this write. Jobs that are marked as begun and then
-        // abandoned would count as crashed.
-        for (job, args) in begin_jobs(store, runnable).await {
-            if shutdown.token.is_cancelled() {
-                worker.spawn_slot(give_back(job));
-            } else {
-                worker.start_job(job, args, &mut handler);
-            }
+    let (done, pause) = prepared?;
+    // The claim permits limit this channel.
+    let (sender, batches) = mpsc::unbounded_channel();
+    // Only the application's runtime claims. If it is blocked, other workers must get the jobs.
+    let claims = JobClaimer::new(store, pause).claim_jobs(sender).boxed();
+    let claims = shutdown.token.run_until_cancelled(claims);
+    let worker = Worker {
+        context: Arc::new(AttemptContext::new(store, shutdown, &done)),
+        span_hook,
+        slots: store.options.new_permits(),
+        tasks: JoinSet::new(),
+    };
+    let work = worker.run_batches(batches, handler);
+    try_join(claims.map(Option::transpose), work).await?;
+    Ok(())
+}
+
+/// Waits until the directories exist, and this client may record that a job is done. Returns the
+/// Stat of `done`.
+async fn prepare_queue(store: &JobStore) -> Result<(Stat, PauseWatch)> {
+    let zk = store.zk.until_answered();
+    let prepare = || async {
+        store.create_directories(&zk).await?;
+        let done = zk.set(store.path_of(JobDirectory::Done), "").await?;
+        Ok((done, PauseWatch::start(store).await?))
+    };
+    let mut backoff = TaskBackoff::new(&zk, &store.path);
+    loop {
+        match prepare().await {
+            Ok(prepared) => return Ok(prepared),
+            Err(error) => backoff.wait_after(explain_full_quota(error)).await?,
         }
     }
-    worker.wait_for_jobs().await
 }
 
 struct Worker {
-    store: Arc<JobStore>,
-    shutdown: Shutdown,
-    consumer: Consumer<ClaimSource<ClaimedNode>>,
-    pause: PauseWatch,
-    slots: JoinSet<()>,
-    last_success: Arc<LastSuccess>,
+    context: Arc<AttemptContext>,
+    span_hook: Option<SpanHook>,
+    slots: Arc<Semaphore>,
+    tasks: JoinSet<()>,
+}
+
+/// A claimed job that can begin.
+struct RunnableJob<T> {
+    job: ClaimedJob,
+    args: T,
+    meta: JobMeta,
+    claim_permit: Permit,
 }
 
 impl Worker {
-    /// Waits until the directories exist, and this client may record that a job is done.
-    async fn start(store: &Arc<JobStore>, shutdown: &Shutdown) -> Result<Self> {
-        let zk = store.zk.until_answered();
-        let prepare = || async {
-            store.create_directories(&zk).await?;
-            let done = zk.set(store.path_of(JobDirectory::Done), "").await?;
-            Ok((done, PauseWatch::start(store).await?))
-        };
-        let mut backoff = TaskBackoff::new(&zk, &store.path);
-        let (done, pause) = loop {
-            match prepare().await {
-                Ok(prepared) => break prepared,
-                Err(error) => backoff.wait_after(explain_full_quota(error)).await?,
-            }
-        };
-        let source = ClaimSource {
-            queue: Arc::clone(&store.ready),
-            needs_marker: false,
-            convert: Arc::new(Some),
-        };
-        Ok(Self {
-            store: Arc::clone(store),
-            shutdown: shutdown.clone(),
-            consumer: Consumer::new(&store.ready, source),
-            pause,
-            slots: JoinSet::new(),
-            last_success: Arc::new(LastSuccess::new(&done)),
-        })
-    }
-
-    /// Waits for a free slot, and claims at most one job for each. Cancel safe.
-    async fn claim_jobs(&mut self) -> Result<Vec<ClaimedNode>> {
-        let concurrency = self.store.options.concurrency;
-        loop {
-            if self.slots.len() >= concurrency {
-                self.join_next_slot().await?;
-            }
-            while let Some(ended) = self.slots.try_join_next() {
-                ended.map_err(on_task_failure)?;
-            }
-            match self
-                .claim_unless_paused(concurrency - self.slots.len())
-                .await
-            {
-                Ok(claimed) => return Ok(claimed),
-                Err(error) => {
-                    self.consumer
-                        .back_off_after(explain_full_quota(error))
-                        .await?
+    /// Runs the claimed jobs until the shutdown, and then waits for the running ones.
+    async fn run_batches<T: DeserializeOwned, F>(
+        mut self,
+        mut batches: mpsc::UnboundedReceiver<Vec<PermittedNode>>,
+        mut handler: impl FnMut(Job<T>) -> F,
+    ) -> Result<()>
+    where
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        let context = Arc::clone(&self.context);
+        let shutdown = &context.shutdown.token;
+        while let Some(Some((claimed, mut slots))) = shutdown
+            .run_until_cancelled(self.receive_batch(&mut batches))
+            .await
+        {
+            let runnable = claimed.into_iter().filter_map(|node| self.decode_job(node));
+            let runnable = runnable.collect();
+            // A shutdown must not interrupt this write. Jobs that are marked as begun and then
+            // abandoned would count as crashed.
+            let attempts = FuturesUnordered::new();
+            for runnable in begin_jobs(&context.store, runnable).await {
+                if shutdown.is_cancelled() {
+                    self.spawn(runnable.claim_permit, give_back(runnable.job));
+                } else {
+                    let slot = slots.split(1).expect("each claimed job has a slot");
+                    let attempt = self.start_job(runnable, &mut handler);
+                    attempts.push(attempt.map(|()| drop(slot)));
                 }
             }
-        }
-    }
-
-    /// Waits while the queue is paused. Releases the claims that were on their way at its pause.
-    async fn claim_unless_paused(&mut self, count: usize) -> Result<Vec<ClaimedNode>> {
-        loop {
-            self.pause.wait_for_resume().await?;
-            let claimed = tokio::select! {
-                biased;
-                paused = self.pause.wait_for_pause() => paused.map(|()| Vec::new())?,
-                claimed = self.consumer.next_batch(count) => claimed?,
-            };
-            if !self.pause.read_is_paused().await? {
-                return Ok(claimed);
+            // One task for the batch wakes the session's thread only once.
+            let runtime = context.store.zk.session_runtime();
+            self.tasks.spawn_on(attempts.collect(), runtime);
+            while let Some(ended) = self.tasks.try_join_next() {
+                ended.map_err(on_task_failure)?;
             }
         }
+        drop(batches);
+        while let Some(ended) = self.tasks.join_next().await {
+            ended.map_err(on_task_failure)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the next batch with its slots. Only jobs that are done can still have these.
+    async fn receive_batch(
+        &mut self,
+        batches: &mut mpsc::UnboundedReceiver<Vec<PermittedNode>>,
+    ) -> Option<(Vec<PermittedNode>, Permit)> {
+        let claimed = batches.recv().await?;
+        let count = u32::try_from(claimed.len()).ok()?;
+        let slots = Arc::clone(&self.slots).acquire_many_owned(count);
+        Some((claimed, slots.await.ok()?))
     }
 
     /// Returns a job that can run, with its arguments. If the job's last attempt has crashed, or
-    /// the job cannot be decoded, this spawns a slot that handles it instead.
-    fn decode_job<T: DeserializeOwned>(&mut self, claimed: ClaimedNode) -> Option<(ClaimedJob, T)> {
+    /// the job cannot be decoded, this spawns a task that handles it instead.
+    fn decode_job<T: DeserializeOwned>(
+        &mut self,
+        claimed: PermittedNode,
+    ) -> Option<RunnableJob<T>> {
+        let (claimed, claim_permit) = claimed;
+        let store = &self.context.store;
         let data = claimed.node.data.clone();
         let document = JobDocument::parse(&data);
-        let job = ClaimedJob::new(&self.store, claimed, document.as_ref().ok());
+        let job = ClaimedJob::new(store, claimed, document.as_ref().ok());
         if job.has_begun() {
-            self.spawn_slot(record_crash(job, Arc::clone(&self.store)));
+            self.spawn(claim_permit, record_crash(job, Arc::clone(store)));
             return None;
         }
-        match document.and_then(|document| decode_args(&document)) {
-            Ok(args) => Some((job, args)),
+        match document.and_then(|document| Ok((decode_args(&document)?, document.meta))) {
+            Ok((args, meta)) => Some(RunnableJob {
+                job,
+                args,
+                meta,
+                claim_permit,
+            }),
             Err(error) => {
-                self.spawn_slot(skip_undecodable(job, error));
+                self.spawn(claim_permit, skip_undecodable(job, error));
                 None
             }
         }
     }
 
-    fn start_job<T, F>(&mut self, job: ClaimedJob, args: T, handler: &mut impl FnMut(Job<T>) -> F)
+    /// Spawns the handler. Returns the future that waits for it, and records its result.
+    fn start_job<T, F>(
+        &self,
+        runnable: RunnableJob<T>,
+        handler: &mut impl FnMut(Job<T>) -> F,
+    ) -> BoxFuture<'static, ()>
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
+        let RunnableJob {
+            job,
+            args,
+            meta,
+            claim_permit,
+        } = runnable;
         let attempt = job.failures.saturating_add(1);
         let id = job.id;
         // At this level, the span adds the id to a warning even if the log has only warnings.
@@ -215,9 +248,15 @@ impl Worker {
             target: "zk_recipes", "job",
             zk.path = job.path(), zk.token = %job.term().token(), %id, attempt,
         );
+        if let Some(hook) = &self.span_hook
+            && let Err(error) = call_application(|| hook(&span, &meta))
+        {
+            warn!(parent: &span, %error, "the span hook has failed");
+        }
         job.term().set_span(span.clone());
-        if let Some(timeout) = self.store.options.timeout {
-            job.term().set_time_limit(now() + timeout);
+        let started_at = now();
+        if let Some(timeout) = self.context.store.options.timeout {
+            job.term().set_time_limit(started_at + timeout);
         }
         let term = job.term().observe();
         let call = || {
@@ -225,53 +264,40 @@ impl Worker {
                 term,
                 id,
                 args,
+                meta,
                 attempt,
             })
         };
         let job = Arc::new(job);
         let task = span.in_scope(|| HandlerTask::spawn(job.term(), job.clone(), call));
-        let slot = JobSlot {
-            store: Arc::clone(&self.store),
-            shutdown: self.shutdown.clone(),
-            last_success: Arc::clone(&self.last_success),
-        };
-        self.spawn_slot(slot.run(job, task).instrument(span));
+        let attempt = Arc::clone(&self.context).supervise(job, task, claim_permit, started_at);
+        attempt.instrument(span).boxed()
     }
 
-    fn spawn_slot(&mut self, slot: impl Future<Output = ()> + Send + 'static) {
-        self.slots.spawn_on(slot, self.store.zk.session_runtime());
-    }
-
-    async fn join_next_slot(&mut self) -> Result<()> {
-        let ended = self.slots.join_next().await.transpose();
-        ended.map(drop).map_err(on_task_failure)
-    }
-
-    async fn wait_for_jobs(mut self) -> Result<()> {
-        while !self.slots.is_empty() {
-            self.join_next_slot().await?;
-        }
-        Ok(())
+    /// Spawns a task that keeps `permit` until its end.
+    fn spawn(&mut self, permit: Permit, task: impl Future<Output = ()> + Send + 'static) {
+        let runtime = self.context.store.zk.session_runtime();
+        self.tasks.spawn_on(task.map(|()| drop(permit)), runtime);
     }
 }
 
-/// A panic in the application's `Deserialize` must not end the worker.
+/// A panic in the application's `Deserialize` must not end the worker. Its text can quote the job.
 fn decode_args<T: DeserializeOwned>(document: &JobDocument<'_>) -> Result<T, CodecError> {
     let decoded = call_application(|| serde_json::from_str(document.args.get()));
-    let decoded = decoded.map_err(|panic| CodecError::new(panic.to_string()))?;
+    let decoded = decoded.map_err(|_| CodecError::new("the decoder has panicked"))?;
     decoded.map_err(CodecError::new)
 }
 
 /// Marks the jobs as begun. Returns those for which this has succeeded, and releases the others.
-async fn begin_jobs<T>(store: &JobStore, jobs: Vec<(ClaimedJob, T)>) -> Vec<(ClaimedJob, T)> {
-    let batches = store.split_into_batches(jobs, |(job, _)| job.data().len());
+async fn begin_jobs<T>(store: &JobStore, jobs: Vec<RunnableJob<T>>) -> Vec<RunnableJob<T>> {
+    let batches = store.split_into_batches(jobs, |runnable| runnable.job.data().len());
     let begun = join_all(batches.into_iter().map(begin_batch)).await;
     begun.into_iter().flatten().collect()
 }
 
-async fn begin_batch<T>(mut batch: Vec<(ClaimedJob, T)>) -> Vec<(ClaimedJob, T)> {
+async fn begin_batch<T>(mut batch: Vec<RunnableJob<T>>) -> Vec<RunnableJob<T>> {
     loop {
-        let mut jobs: Vec<_> = batch.iter_mut().map(|(job, _)| job).collect();
+        let mut jobs: Vec<_> = batch.iter_mut().map(|runnable| &mut runnable.job).collect();
         let Err(error) = ClaimedJob::begin_all(&mut jobs).boxed().await else {
             return batch;
         };
@@ -285,7 +311,7 @@ async fn begin_batch<T>(mut batch: Vec<(ClaimedJob, T)>) -> Vec<(ClaimedJob, T)>
             _ => 0..batch.len(),
         };
         let is_purged = matches!(&error, Error::Client(cause) if is_missing(cause));
-        for (job, _) in batch.drain(refused) {
+        for RunnableJob { job, .. } in batch.drain(refused) {
             if is_purged {
                 debug!(path = job.path(), id = %job.id, "the job was deleted after its claim");
             } else {
@@ -316,63 +342,5 @@ async fn skip_undecodable(job: ClaimedJob, cause: CodecError) {
             &error,
             &format!("cannot decode the job ({cause}), or move it"),
         );
-    }
-}
-
-/// The context in which one attempt runs.
-struct JobSlot {
-    store: Arc<JobStore>,
-    shutdown: Shutdown,
-    last_success: Arc<LastSuccess>,
-}
-
-impl JobSlot {
-    async fn run(self, job: Arc<ClaimedJob>, task: HandlerTask) {
-        let started_at = now();
-        let end = task.wait_for_end(&self.shutdown).await;
-        let duration = now() - started_at;
-        let result = self.record_end(&job, end).await.unwrap_or_else(|error| {
-            job.on_write_error(&error, NOT_RECORDED);
-            HandlerResult::Lost
-        });
-        record_attempt(&self.store.path, result, duration);
-        drop(job);
-        if matches!(result, HandlerResult::Failed | HandlerResult::Dead) {
-            self.shutdown
-                .token
-                .run_until_cancelled(self.back_off_after_failure())
-                .await;
-        }
-    }
-
-    async fn record_end(&self, job: &ClaimedJob, end: AttemptEnd) -> Result<HandlerResult> {
-        match end {
-            AttemptEnd::Done => {
-                if let Some(done) = job.finish().await? {
-                    self.last_success.record(&done);
-                }
-                Ok(HandlerResult::Done)
-            }
-            AttemptEnd::Failed(error) => match error.advice {
-                RetryAdvice::Snooze(delay) => {
-                    job.postpone(delay).await.map(|()| HandlerResult::Snoozed)
-                }
-                _ => job.fail(&error).await,
-            },
-            AttemptEnd::Interrupted => job
-                .postpone(Duration::ZERO)
-                .await
-                .map(|()| HandlerResult::Interrupted),
-            AttemptEnd::Lost(lost) => Err(lost.into()),
-        }
-    }
-
-    async fn back_off_after_failure(&self) {
-        match self.last_success.read_backoff(&self.store).await {
-            Ok(Duration::ZERO) => {}
-            Ok(backoff) => sleep(backoff).await,
-            // The next claim meets the same error, and reports it.
-            Err(error) => debug!(%error, "cannot compare this worker with the others"),
-        }
     }
 }

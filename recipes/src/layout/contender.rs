@@ -29,8 +29,9 @@ pub(crate) const LEASE_HOLDER: &str = "lease_holder";
 
 /// The library whose names the contenders use. All clients of a lock or election must use the same
 /// layout, because kazoo ignores the names of Curator, and Curator sorts those of kazoo in the
-/// wrong order. Otherwise two clients can hold the lock at once. `LockOptions::layout` sets it, and
-/// a configuration file names it in lower case.
+/// wrong order. Otherwise two clients can hold the lock at once, so a client that has not chosen a
+/// layout fails when it meets one of kazoo. `LockOptions::layout` sets it, and a configuration file
+/// names it in lower case.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
@@ -298,10 +299,14 @@ impl<'a> ContenderQueue<'a> {
     /// Sorts by the zxid of the transaction that created each contender. Contenders without a
     /// `czxid` no longer exist and are removed.
     pub fn sort_by_zxid<Z: Ord>(&mut self, czxid: impl Fn(&str) -> Option<Z>) {
-        self.contenders
-            .retain(|contender| czxid(contender.name).is_some());
+        self.retain(|name| czxid(name).is_some());
         self.contenders
             .sort_by_key(|contender| czxid(contender.name));
+    }
+
+    /// Keeps the contenders whose names match, in their order.
+    pub fn retain(&mut self, keeps: impl Fn(&str) -> bool) {
+        self.contenders.retain(|contender| keeps(contender.name));
     }
 
     /// The name of the first contender.
@@ -541,6 +546,20 @@ mod tests {
         fn any_text_is_parsed_without_panic(name in ".{0,60}", seq: i32) {
             let _ = Contender::parse(&name);
             let _ = Contender::parse(&format!("{name}{seq:010}"));
+        }
+
+        /// The page of a reader leaves out these names.
+        #[test]
+        fn a_name_with_the_label_of_a_reader_neither_excludes_a_reader_nor_has_another_layout(
+            head in "(_c_[0-9a-f]{36}-|[0-9a-f]{32}|x-|n_)?(lock-|__lock__|__WRIT__)?",
+            tail in "(lock-|__lock__|__WRIT__|-)?[0-9]{10}",
+        ) {
+            for layout in [Layout::Curator, Layout::Kazoo] {
+                let name = format!("{head}{}{tail}", layout.label(LockKind::Read));
+                let queue = ContenderQueue::new([&name]);
+                prop_assert_eq!(queue.readers(), queue.contenders().len());
+                prop_assert_eq!(queue.blind_family(layout), None);
+            }
         }
 
         #[test]

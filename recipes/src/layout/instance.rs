@@ -6,16 +6,25 @@
 //!                           "serviceType":"DYNAMIC","uriSpec":null}
 //! ```
 
-use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::{Map, Value};
+use std::fmt;
 
-use super::json::read_variant_or_default;
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value, json};
+use zk_client::__private::decode_json;
+use zk_client::{Codec, CodecError, Decoder, Json};
+
+use super::json::{read_variant_or_default, set_fields};
 
 /// An instance of a service.
 ///
 /// The payload can have any type that `serde` can serialize as JSON. Java programs also write the
 /// name of their class into a field `@class`, and need this field to read the payload. A [`Value`]
 /// keeps this field.
+///
+/// If you read an instance from a registry and write it again, it keeps the digits of long numbers,
+/// and [the fields that its payload type does not know](Json#updates).
 ///
 /// ```
 /// use zk_recipes::ServiceInstance;
@@ -27,7 +36,7 @@ use super::json::read_variant_or_default;
 /// assert!(json.starts_with(r#"{"name":"web","id":"host-1","address":"10.0.0.1","port":80"#));
 /// # Ok::<(), serde_json::Error>(())
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[must_use = "an instance is registered with a Registry"]
 #[non_exhaustive]
@@ -61,6 +70,49 @@ pub struct ServiceInstance<P = Value> {
     /// The fields of other programs, which a write must keep.
     #[serde(flatten)]
     unknown_fields: Map<String, Value>,
+    #[serde(skip)]
+    source: SourceJson,
+}
+
+/// Leaves out the JSON from which the instance was read, because that repeats the fields.
+impl<P: fmt::Debug> fmt::Debug for ServiceInstance<P> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServiceInstance")
+            .field("name", &self.name)
+            .field("id", &self.id)
+            .field("address", &self.address)
+            .field("port", &self.port)
+            .field("ssl_port", &self.ssl_port)
+            .field("payload", &self.payload)
+            .field("registration_time_ms", &self.registration_time_ms)
+            .field("service_type", &self.service_type)
+            .field("uri_spec", &self.uri_spec)
+            .field("enabled", &self.enabled)
+            .field("unknown_fields", &self.unknown_fields)
+            .finish()
+    }
+}
+
+/// The JSON from which an instance was read, if any. It has the digits that a [`Value`] rounds.
+#[derive(Clone, Default)]
+struct SourceJson(Bytes);
+
+/// Instances are equal if their fields are.
+impl PartialEq for SourceJson {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for SourceJson {}
+
+impl SourceJson {
+    /// Nothing of the old payload belongs into a new one, which can have another type.
+    fn without_payload(self) -> Self {
+        // An instance that was not read has no JSON.
+        let json = set_fields(&self.0, &json!({ "payload": null })).unwrap_or_default();
+        Self(json.into())
+    }
 }
 
 /// How long an instance stays registered.
@@ -143,6 +195,7 @@ impl ServiceInstance {
             uri_spec: None,
             enabled: true,
             unknown_fields: Map::new(),
+            source: SourceJson::default(),
         }
     }
 
@@ -188,14 +241,48 @@ impl<P> ServiceInstance<P> {
             uri_spec: self.uri_spec,
             enabled: self.enabled,
             unknown_fields: self.unknown_fields,
+            source: self.source.without_payload(),
             payload: Some(payload),
         }
     }
 }
 
+/// Decodes the data of an instance's znode.
+pub(crate) fn decode_instance<P: DeserializeOwned>(
+    json: &Bytes,
+) -> Result<ServiceInstance<P>, CodecError> {
+    let mut instance: ServiceInstance<P> = Json.decode(json)?;
+    instance.source = SourceJson(json.clone());
+    Ok(instance)
+}
+
+/// Encodes an instance, with all that it had when it was read.
+pub(crate) fn encode_instance<P: Serialize + DeserializeOwned>(
+    instance: &ServiceInstance<P>,
+) -> Result<Bytes, CodecError> {
+    Json.encode_update(&instance.source.0, instance)
+}
+
+/// Returns JSON for a tool. It has the stored digits, but the ports and the type as a client reads
+/// them.
+///
+/// # Errors
+/// As [`Codec::encode_update`].
+pub fn format_instance<P: Serialize + DeserializeOwned>(
+    instance: &ServiceInstance<P>,
+) -> crate::Result<String> {
+    let as_read = json!({
+        "port": instance.port,
+        "sslPort": instance.ssl_port,
+        "serviceType": instance.service_type,
+    });
+    let json = set_fields(&encode_instance(instance)?, &as_read)?;
+    Ok(String::from_utf8(json).map_err(CodecError::new)?)
+}
+
 /// Whether both texts are instances with the same time of registration.
 pub(crate) fn is_same_registration(first: &[u8], second: &[u8]) -> bool {
-    let decode = serde_json::from_slice::<ServiceInstance>;
+    let decode = decode_json::<ServiceInstance>;
     match (decode(first), decode(second)) {
         (Ok(first), Ok(second)) => first.registration_time_ms == second.registration_time_ms,
         _ => false,

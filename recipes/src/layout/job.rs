@@ -7,6 +7,8 @@
 
 use std::fmt::Display;
 
+use super::QueueFormat;
+
 /// A job queue is paused while its znode has a child with this name.
 pub const JOB_QUEUE_PAUSE: &str = "paused";
 
@@ -47,6 +49,16 @@ impl JobDirectory {
             Self::Delayed => "delayed",
             Self::Dead => "dead",
             Self::Done => "done",
+        }
+    }
+
+    /// Whether a child of this directory is a job, or the claim of one. Other names are foreign.
+    #[must_use]
+    pub fn is_job_name(self, name: &str) -> bool {
+        match self {
+            Self::Ready | Self::Running => QueueFormat::Simple.parse(name).is_some(),
+            Self::Delayed | Self::Dead => parse_job_time(name).is_some(),
+            Self::Done => false,
         }
     }
 }

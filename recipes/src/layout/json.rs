@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
+use zk_client::__private::decode_json;
 use zk_client::CodecError;
 
 use crate::error::Result;
@@ -25,22 +26,22 @@ pub(crate) fn read_variant_or_default<'de, D: Deserializer<'de>, T: DeserializeO
 
 /// Sets the fields of `changes` in a JSON object.
 pub(crate) fn set_fields(object: &[u8], changes: &impl Serialize) -> Result<Vec<u8>> {
-    patch_object(
-        object,
-        &Value::Null,
-        &serde_json::to_value(changes).map_err(CodecError::new)?,
-    )
+    let changes = serde_json::to_value(changes).map_err(CodecError::new)?;
+    patch_object(object, b"{}", changes.to_string().as_bytes())
 }
 
-/// Applies the difference between `old` and `new` to a JSON object. All other bytes stay.
-pub(crate) fn patch_object(object: &[u8], old: &Value, new: &Value) -> Result<Vec<u8>> {
-    let versions = [old, new].into_iter().filter_map(Value::as_object);
-    let names: BTreeSet<_> = versions.flat_map(|fields| fields.keys()).collect();
+/// Applies the difference between the objects `old` and `new` to a JSON object. All other bytes
+/// stay.
+pub(crate) fn patch_object(object: &[u8], old: &[u8], new: &[u8]) -> Result<Vec<u8>> {
+    let old = StoredObject::parse(old)?.fields;
+    let new = StoredObject::parse(new)?.fields;
+    let names: BTreeSet<_> = old.keys().chain(new.keys()).collect();
 
     let mut object = object.to_vec();
     for name in names {
+        let [old, new] = [&old, &new].map(|fields| fields.get(name).map(|value| value.get()));
         let stored = StoredObject::parse(&object)?;
-        if let Some(edit) = stored.edit_field(name, old.get(name), new.get(name))? {
+        if let Some(edit) = stored.edit_field(name, old, new)? {
             object.splice(edit.range, edit.text);
         }
     }
@@ -61,7 +62,7 @@ struct StoredObject<'a> {
 
 impl<'a> StoredObject<'a> {
     fn parse(text: &'a [u8]) -> Result<Self> {
-        let fields = serde_json::from_slice(text).map_err(CodecError::new)?;
+        let fields = decode_json(text)?;
         Ok(Self { text, fields })
     }
 
@@ -69,8 +70,8 @@ impl<'a> StoredObject<'a> {
     fn edit_field(
         &self,
         name: &str,
-        old: Option<&Value>,
-        new: Option<&Value>,
+        old: Option<&str>,
+        new: Option<&str>,
     ) -> Result<Option<TextEdit>> {
         if old == new {
             return Ok(None);
@@ -84,7 +85,7 @@ impl<'a> StoredObject<'a> {
         Ok(Some(edit))
     }
 
-    fn append_field(&self, name: &str, value: &Value) -> TextEdit {
+    fn append_field(&self, name: &str, value: &str) -> TextEdit {
         let closing_brace = self.text.trim_ascii_end().len() - 1;
         let comma = if self.fields.is_empty() { "" } else { "," };
         let quoted_name = Value::from(name);
@@ -95,16 +96,13 @@ impl<'a> StoredObject<'a> {
     }
 
     /// Patches a nested object, and replaces any other value as a whole.
-    fn replace_value(
-        &self,
-        stored: &RawValue,
-        old: Option<&Value>,
-        new: &Value,
-    ) -> Result<TextEdit> {
-        let stays_object = new.is_object() && stored.get().starts_with('{');
+    fn replace_value(&self, stored: &RawValue, old: Option<&str>, new: &str) -> Result<TextEdit> {
+        let stays_object = new.starts_with('{') && stored.get().starts_with('{');
         let text = match old {
-            Some(old) if stays_object => patch_object(stored.get().as_bytes(), old, new)?,
-            _ => new.to_string().into(),
+            Some(old) if stays_object && old.starts_with('{') => {
+                patch_object(stored.get().as_bytes(), old.as_bytes(), new.as_bytes())?
+            }
+            _ => new.into(),
         };
         let range = self.range_of(stored);
         Ok(TextEdit { range, text })

@@ -15,13 +15,13 @@ pub(crate) use contender::LEASE_HOLDER;
 pub use contender::{
     Access, Contender, ContenderQueue, Family, Layout, LockKind, LockRecipe, Position,
 };
-pub(crate) use instance::is_same_registration;
-pub use instance::{ServiceInstance, ServiceType, UriPart, UriSpec};
+pub use instance::{ServiceInstance, ServiceType, UriPart, UriSpec, format_instance};
+pub(crate) use instance::{decode_instance, encode_instance, is_same_registration};
 pub use item::{ItemKey, QueueFormat, Rank};
 pub use job::{JOB_QUEUE_PAUSE, JobDirectory, parse_job_time};
 pub(crate) use job::{READY_JOB_PREFIX, parse_job_id_text, timed_job_name};
 pub use name::{escape_name, unescape_name};
-pub(crate) use semaphore::LEASE_PREFIX;
+pub(crate) use semaphore::{LEASE_PREFIX, is_kazoo_lease_name};
 pub use semaphore::{SemaphoreDirectories, is_lease_name};
 
 /// Precedes the label of a client that waits for several permits of a semaphore.

@@ -36,11 +36,10 @@ impl SemaphoreDirectories {
         }
     }
 
-    /// Whether both directories of Curator's layout are among these children.
+    /// Whether the leases of Curator's layout are among these children.
     #[must_use]
-    pub fn are_among(names: &[String]) -> bool {
-        let has = |name: &str| names.iter().any(|other| other == name);
-        has(QUEUE_NAME) && has(LEASES_NAME)
+    pub fn has_leases(names: &[String]) -> bool {
+        names.iter().any(|name| name == LEASES_NAME)
     }
 
     /// Returns the path and the layout of the semaphore that would have `path` as a directory.
@@ -53,6 +52,13 @@ impl SemaphoreDirectories {
             _ => Some((path.strip_suffix(KAZOO_QUEUE_SUFFIX)?, Layout::Kazoo)),
         }
     }
+}
+
+/// Whether a child of the semaphore's own znode has the name of a lease in kazoo's layout. kazoo
+/// names it with a UUID, and this crate as Curator does.
+pub(crate) fn is_kazoo_lease_name(name: &str) -> bool {
+    let is_uuid = name.len() == 32 && name.bytes().all(|digit| digit.is_ascii_hexdigit());
+    is_uuid || is_lease_name(name)
 }
 
 /// Whether this is the name of a lease of Curator or of this crate. kazoo's leases have no label.

@@ -18,23 +18,28 @@
 //!
 //! A list need not contain all contenders: `zk-server` returns one page with the contender and its
 //! nearest predecessors. If that page has a predecessor that excludes the contender, it waits. Only
-//! a complete page or the list of all children proves that the contender is first.
+//! a complete page or the list of all children proves that the contender is first. The page of a
+//! reader has all writers instead, and leaves out other readers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::SelectAll;
 use tracing::{Instrument, Span, debug_span, warn};
-use zk_client::__private::PageNames;
+use zk_client::__private::{LeafKind, PageNames};
 use zk_client::ops::{Create, CreateOwned, Pending};
-use zk_client::{ErrorKind, Handle, Lease, Node, OwnedNode, Txn, Zxid};
+use zk_client::{Acl, ErrorKind, Handle, Lease, Node, OwnedNode, SessionRef, Txn, Zxid};
+use zk_proto::path::split;
 
 use crate::error::{Error, Result};
 use crate::fencing_token::FencingToken;
 use crate::guard::held_nodes::{HeldNodes, delete_owned_node};
-use crate::layout::{Contender, ContenderQueue, LockKind, Position, child_path, is_reserved_name};
+use crate::layout::{
+    Contender, ContenderQueue, Layout, LockKind, Position, child_path, is_reserved_name,
+};
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
 use crate::support::arguments::check_path;
@@ -42,6 +47,7 @@ use crate::support::attempts::{
     Attempt, RetryExt, in_session, repeat, wait_for_event, while_connected,
 };
 use crate::support::clock::now;
+use crate::support::parents::ParentRule;
 
 /// A client that holds a lock, leads an election, or waits.
 ///
@@ -86,6 +92,7 @@ pub(crate) struct LockQueue {
     pub(crate) directory: String,
     pub(crate) options: LockOptions,
     resource: Resource,
+    parents: ParentRule,
 }
 
 impl LockQueue {
@@ -93,9 +100,16 @@ impl LockQueue {
         Self {
             zk: options.apply_acl(zk),
             directory: directory.into(),
+            parents: options.parent_rule(1),
             options,
             resource: Resource::Lock,
         }
+    }
+
+    /// Declares that the directory is this many levels below the recipe's own path.
+    pub(crate) fn at_depth(mut self, depth: usize) -> Self {
+        self.parents = self.options.parent_rule(depth + 1);
+        self
     }
 
     /// Sets what the clients contend for, if that is not a lock.
@@ -202,42 +216,81 @@ impl LockQueue {
 
     /// Joins the queue at its end.
     pub(crate) async fn enqueue(&self, kind: LockKind) -> Result<LockWaiter<'_>> {
-        self.enqueue_as(self.options.layout.label(kind)).await
+        self.enqueue_as(self.options.effective_layout().label(kind))
+            .await
     }
 
     /// Joins the queue with a name that ends with the label of a kind.
     pub(crate) async fn enqueue_as(&self, name: &str) -> Result<LockWaiter<'_>> {
         check_path(&self.directory)?;
-        in_session(&self.zk, |session| async move {
+        in_session(&self.zk, |session| self.enqueue_in(session, name)).await
+    }
+
+    /// A contender without data reveals nothing. So it begins with a guess of its ACL, and checks
+    /// the guess in the round trip of the create. It takes part only with the right ACL.
+    async fn enqueue_in(&self, session: SessionRef, name: &str) -> Result<LockWaiter<'_>> {
+        let mut acl = match session.guess_leaf_acl(&self.directory, LeafKind::Member) {
+            Some(guess) if self.options.data.is_empty() => guess,
+            _ => self.read_contender_acl(&session).await?,
+        };
+        loop {
             let created = self
-                .prepare_create(&session, name)
+                .prepare_create(&session, name, &acl)
                 .sequential()
                 .owned()
                 .into_future();
             let may_prefetch = session.requests_in_flight() < PREFETCH_IN_FLIGHT_MAX;
             let children = may_prefetch.then(|| self.list_predecessors(&session, name));
-            let mut waiter = LockWaiter::new(self, created.await?);
-            waiter.prefetched_children = children;
-            Ok(waiter)
-        })
-        .await
+            let right_acl = self.read_contender_acl(&session).await?;
+            let node = created.await?;
+            if acl == right_acl {
+                let mut waiter = LockWaiter::new(self, node);
+                waiter.prefetched_children = children;
+                return Ok(waiter);
+            }
+            delete_owned_node(node).await?;
+            acl = right_acl;
+        }
     }
 
     /// Lists a contender and those before it. Before the reply to the create, the full name is
     /// unknown, and the caller passes only the label. The page then ends with the newest child.
     fn list_predecessors(&self, zk: &Handle, name: &str) -> Pending<PageNames> {
         let pages = zk.child_pages(&*self.directory);
-        // Any number of readers can be between a reader and the writer that excludes it.
-        let is_reader = name.contains(self.options.layout.label(LockKind::Read));
-        let pages = if is_reader { pages } else { pages.up_to(name) };
+        let pages = if self.is_reader(name) {
+            // Any number of readers can be between a reader and the writer that excludes it. A name
+            // with this label is foreign or a reader's in this layout, so it never matters.
+            pages.without(self.reader_label(), name)
+        } else {
+            pages.up_to(name)
+        };
         pages.first_page_names()
     }
 
+    fn is_reader(&self, name: &str) -> bool {
+        name.contains(self.reader_label())
+    }
+
+    fn reader_label(&self) -> &'static str {
+        self.options.effective_layout().label(LockKind::Read)
+    }
+
     /// Prepares an ephemeral znode in the directory.
-    pub(crate) fn prepare_create(&self, zk: &Handle, name: &str) -> Create {
+    pub(crate) fn prepare_create(&self, zk: &Handle, name: &str, acl: &[Acl]) -> Create {
         let path = child_path(&self.directory, name);
         let create = zk.create(path, self.options.data.clone()).ephemeral();
-        create.parents(self.options.parents)
+        let create = self.parents.apply(create);
+        // The usual case needs no copy.
+        if acl == zk.acl() {
+            create
+        } else {
+            create.acl(acl)
+        }
+    }
+
+    /// Returns the ACL for a new znode in the directory.
+    pub(crate) async fn read_contender_acl(&self, zk: &Handle) -> Result<Arc<[Acl]>> {
+        Ok(zk.read_leaf_acl(&self.directory, LeafKind::Member).await?)
     }
 
     /// Creates a second znode with another kind at the same position in the queue. Returns `None`
@@ -253,10 +306,11 @@ impl LockQueue {
             _ => return Ok(None),
         };
 
-        let name = format!("{}{seq:010}", self.options.layout.label(kind));
+        let name = format!("{}{seq:010}", self.options.effective_layout().label(kind));
         let session = held.session();
         let zk = session.until_answered();
-        let create = self.prepare_create(&zk, &name).protected().owned();
+        let acl = self.read_contender_acl(&zk).await?;
+        let create = self.prepare_create(&zk, &name, &acl).protected().owned();
         let node = create_if_held(&zk, held.term().fence(zk.txn()), create).await?;
         let node = node.ok_or_else(|| held.term().rejected_write_loss())?;
 
@@ -302,6 +356,9 @@ pub(crate) async fn create_if_held(
 /// contenders.
 const PREFETCH_IN_FLIGHT_MAX: usize = 64;
 
+/// A queue of this length probably still fits into one page after a wait.
+const SHORT_QUEUE_MAX: u32 = 4;
+
 /// The sequence numbers that cannot overflow while a client holds a znode.
 const SAFE_SEQUENCE_RANGE: Range<i32> = 0..i32::MAX / 2;
 
@@ -317,6 +374,22 @@ pub(crate) async fn list_children(zk: &Handle, directory: &str) -> Result<Vec<St
 /// to find out which. `get` leaves no watch on a znode that does not exist.
 pub(crate) async fn wait_for_removal(zk: &Handle, path: &str) -> Result<()> {
     if let Some((_, watch)) = zk.until_answered().get(path).watched().optional().await? {
+        wait_for_event(watch).await;
+    }
+    Ok(())
+}
+
+/// Like [`wait_for_removal`], for a contender. Its creator may have been unable to give this client
+/// the permission to read it. The list of the directory still shows it.
+pub(crate) async fn wait_for_contender(zk: &Handle, path: &str) -> Result<()> {
+    let (directory, name) = match (wait_for_removal(zk, path).await, split(path)) {
+        (Err(error), Some(parts)) if error.kind() == Some(&ErrorKind::NoAuth) => parts,
+        (waited, _) => return waited,
+    };
+    let list = zk.until_answered().children(directory).watched();
+    if let Some((children, watch)) = list.optional().await?
+        && children.names.iter().any(|other| other == name)
+    {
         wait_for_event(watch).await;
     }
     Ok(())
@@ -350,7 +423,7 @@ pub(crate) struct LockWaiter<'a> {
     /// Keeps the session's validity renewed, so that the client may hold the lock as soon as it is
     /// first.
     lease: Lease,
-    /// The pending reply to the list request that was sent together with the create.
+    /// The pending reply to a request for the newest page, such as the one behind the create.
     prefetched_children: Option<Pending<PageNames>>,
     /// The page of the last read of the position, with the zxid of its reply.
     last_page: Option<(PageNames, Zxid)>,
@@ -394,12 +467,24 @@ impl<'a> LockWaiter<'a> {
     pub(crate) async fn wait_for_predecessor(&mut self, path: &str) -> Result<()> {
         // Free the page during the wait. It can be large, because Apache's server returns all
         // contenders.
-        self.last_page = None;
+        let child_count = self.last_page.take().map(|(page, _)| page.child_count);
         let session = self.node.session();
-        match wait_for_removal(session, path).await {
-            Err(_) if session.end().is_some() => Ok(()),
-            waited => waited,
+        match wait_for_contender(session, path).await {
+            Err(_) if session.end().is_some() => return Ok(()),
+            waited => waited?,
         }
+        // A client of kazoo that has come later holds the lock. The newest page shows it.
+        let queue = self.lock_queue;
+        let is_short = child_count.is_some_and(|count| count <= SHORT_QUEUE_MAX);
+        if is_short && queue.options.layout.is_none() && !self.is_reader() {
+            let label = Layout::Curator.label(LockKind::Lock);
+            self.prefetched_children = Some(queue.list_predecessors(session, label));
+        }
+        Ok(())
+    }
+
+    fn is_reader(&self) -> bool {
+        self.lock_queue.is_reader(self.node.created().name())
     }
 
     pub(crate) const fn last_page(&self) -> Option<&(PageNames, Zxid)> {
@@ -493,6 +578,11 @@ impl<'a> LockWaiter<'a> {
     async fn find_position(&mut self, names: &[String]) -> Result<WaiterPosition> {
         let directory = &self.lock_queue.directory;
         let queue = sort_contenders(self.node.session(), directory, names).await?;
+        let has_default_layout = self.lock_queue.options.layout.is_none();
+        if has_default_layout && queue.blind_family(Layout::Curator).is_some() {
+            let path = directory.clone();
+            return Err(Error::OtherLayout { path });
+        }
         self.warn_about_unsafe_order(&queue);
         Ok(match queue.position(self.node.created().name()) {
             Position::First => WaiterPosition::First,
@@ -501,7 +591,7 @@ impl<'a> LockWaiter<'a> {
         })
     }
 
-    /// Returns the list that was requested together with the create. Returns `None` if it lacks
+    /// Returns the list that was requested in advance. Returns `None` if it lacks
     /// this client's znode. That happens if the server made the list before the create succeeded,
     /// or if the page has only later contenders.
     async fn take_prefetched_children(&mut self) -> Option<(PageNames, Zxid)> {
@@ -542,7 +632,7 @@ impl<'a> LockWaiter<'a> {
                  empty"
             );
         }
-        if let Some(family) = queue.blind_family(self.lock_queue.options.layout) {
+        if let Some(family) = queue.blind_family(self.lock_queue.options.effective_layout()) {
             warn!(
                 directory,
                 ?family,

@@ -1,5 +1,6 @@
 //! Locks.
 
+mod kazoo_semaphore;
 pub(crate) mod lock_queue;
 mod multi;
 mod mutex;

@@ -20,7 +20,7 @@ use crate::layout::LockKind;
 use crate::lock::lock_queue::{LockQueue, Participant};
 use crate::lock::options::LockOptions;
 use crate::support::arguments::invalid_argument;
-use crate::support::attempts::{while_connected, with_timeout};
+use crate::support::attempts::{wait_or_try_once, while_connected};
 
 /// Several [`Mutex`](crate::Mutex)es that a client holds together. The client takes them in the
 /// order of their paths. So clients that need some of the same locks cannot deadlock.
@@ -121,6 +121,7 @@ impl MultiLock {
     }
 
     /// Waits for all locks, but at most for `timeout`. Returns `None` if that time has passed.
+    /// With a timeout of zero, this tries once.
     ///
     /// # Errors
     /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
@@ -130,7 +131,7 @@ impl MultiLock {
     /// As [`lock`](Self::lock).
     pub async fn lock_timeout(&self, timeout: Duration) -> Result<Option<MultiLockGuard>> {
         let (first, _) = self.split_first()?;
-        with_timeout(&first.zk, timeout, self.lock()).await
+        wait_or_try_once(&first.zk, timeout, self.lock(), self.try_lock()).await
     }
 
     /// Returns the holder and the waiting clients of each lock, in the order of the paths.

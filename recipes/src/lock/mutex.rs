@@ -15,7 +15,7 @@ use crate::guard::lock_metrics::record_lock_times;
 use crate::layout::LockKind;
 use crate::lock::lock_queue::{LockQueue, Participant};
 use crate::lock::options::LockOptions;
-use crate::support::attempts::with_timeout;
+use crate::support::attempts::wait_or_try_once;
 
 /// A fair lock. Each client creates an ephemeral sequential znode in a directory. The oldest znode
 /// holds the lock, and every other client watches the znode before its own.
@@ -53,8 +53,8 @@ use crate::support::attempts::with_timeout;
 /// <path>/_c_<uuid>-lock-<sequence>    ephemeral; one for each holder or waiting client
 /// ```
 ///
-/// The client creates missing directories as containers, which the servers delete once they are
-/// empty. [`LockOptions::parents`] changes that.
+/// The client creates a missing `<path>` as a container, which the servers delete once it is empty.
+/// Its missing parents are persistent. [`LockOptions::parents`] changes that.
 ///
 /// # Cost
 /// Taking a free lock is one write and one round trip, and so is its release. A release wakes only
@@ -63,7 +63,11 @@ use crate::support::attempts::with_timeout;
 /// # One lock for each key
 /// The lock of a new key costs two more writes: the client creates the directory, and the
 /// ensemble's leader deletes it later. As long as the keys below one parent keep being new, the
-/// client creates the directory and its own znode in one round trip.
+/// client creates the directory and its own znode in one round trip. Put the key at the end of the
+/// path, because the directories above the lock stay.
+///
+/// The client also reads the ACL of each key's directory. That costs a round trip of its own only
+/// if the lock has [data](LockOptions::data), and you have not chosen an ACL.
 ///
 /// `zk-server` deletes empty directories as fast as they appear. Apache's server deletes at most
 /// 10,000 per minute, so more new keys than that fill its tree. There, raise the system property
@@ -131,6 +135,7 @@ impl Mutex {
     /// If the server has become silent, the client needs up to two thirds of the session timeout to
     /// notice. Until then it counts as connected, so this returns `None` and not an error. The same
     /// holds for the `*_timeout` functions of all other recipes.
+    /// With a timeout of zero, this tries once.
     ///
     /// # Errors
     /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
@@ -139,7 +144,7 @@ impl Mutex {
     /// # Cancel safety
     /// As [`lock`](Self::lock).
     pub async fn lock_timeout(&self, timeout: Duration) -> Result<Option<MutexGuard>> {
-        with_timeout(&self.0.zk, timeout, self.lock()).await
+        wait_or_try_once(&self.0.zk, timeout, self.lock(), self.try_lock()).await
     }
 
     /// Returns the holder and all waiting clients, in order. This reads the znode of each client.

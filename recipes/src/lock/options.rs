@@ -6,17 +6,20 @@ use zk_client::{Acl, Handle, IntoData, Parents};
 
 use crate::guard::term::LossPolicy;
 use crate::layout::Layout;
+use crate::support::parents::ParentRule;
 
 /// Options of locks. All clients of one lock must use the same layout.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 #[must_use = "options do nothing until a recipe gets them"]
 pub struct LockOptions {
-    pub(crate) layout: Layout,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) layout: Option<Layout>,
     #[serde(with = "crate::layout::payload")]
     pub(crate) data: Bytes,
     pub(crate) loss: LossPolicy,
-    pub(crate) parents: Parents,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    parents: Option<Parents>,
     #[serde(skip)]
     pub(crate) acl: Option<Vec<Acl>>,
 }
@@ -24,10 +27,10 @@ pub struct LockOptions {
 impl Default for LockOptions {
     fn default() -> Self {
         Self {
-            layout: Layout::Curator,
+            layout: None,
             data: Bytes::new(),
             loss: LossPolicy::LeaseDeadline,
-            parents: Parents::Container,
+            parents: None,
             acl: None,
         }
     }
@@ -42,10 +45,26 @@ impl LockOptions {
         }
     }
 
+    /// The layout that the application has chosen, or else the default.
+    pub(crate) fn effective_layout(&self) -> Layout {
+        self.layout.unwrap_or_default()
+    }
+
+    /// `own_levels` is the number of nested directories that belong to the lock alone.
+    pub(crate) fn parent_rule(&self, own_levels: usize) -> ParentRule {
+        match (self.parents, self.effective_layout()) {
+            (Some(parents), _) => ParentRule::All(parents),
+            // kazoo creates a directory only once, and fails if it is missing later.
+            (None, Layout::Kazoo) => ParentRule::PERSISTENT,
+            (None, Layout::Curator) => ParentRule::Containers(own_levels),
+        }
+    }
+
     /// Sets the library with which the znodes are compatible. It determines their names. Default:
-    /// Curator.
+    /// Curator's names, and the call fails with [`Error::OtherLayout`](crate::Error::OtherLayout)
+    /// if it meets a client with kazoo's. If you choose a layout, a lock only logs a warning then.
     pub fn layout(mut self, layout: Layout) -> Self {
-        self.layout = layout;
+        self.layout = Some(layout);
         self
     }
 
@@ -63,15 +82,17 @@ impl LockOptions {
         self
     }
 
-    /// Sets how the client creates the directory if it does not exist. Default: as a container. A
-    /// lock that is shared with kazoo needs [`Parents::Persistent`].
+    /// Sets how the client creates the directory and all its missing parents. Default: the lock's
+    /// own directory is a container, and its parents are persistent. With [`Layout::Kazoo`], all
+    /// are persistent.
     pub fn parents(mut self, parents: Parents) -> Self {
-        self.parents = parents;
+        self.parents = Some(parents);
         self
     }
 
     /// Sets the ACL of this client's znodes, and of the directories that it creates. All clients of
-    /// the lock need permission to read, create and delete. Default: the ACL of the client.
+    /// the lock need permission to read, create and delete. Default: the ACL that you have chosen
+    /// for the client, or else a copy of the directory's ACL.
     pub fn acl(mut self, acl: impl Into<Vec<Acl>>) -> Self {
         self.acl = Some(acl.into());
         self

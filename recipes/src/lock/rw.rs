@@ -19,7 +19,7 @@ use crate::guard::lock_metrics::record_lock_times;
 use crate::layout::LockKind;
 use crate::lock::lock_queue::{LockQueue, Participant};
 use crate::lock::options::LockOptions;
-use crate::support::attempts::{while_connected, with_timeout};
+use crate::support::attempts::{wait_or_try_once, while_connected};
 
 /// A fair lock that either many readers or one writer can hold. Readers that arrive after a waiting
 /// writer wait behind it. Fencing tokens grow from writer to writer. A reader [must not raise a
@@ -56,8 +56,8 @@ use crate::support::attempts::{while_connected, with_timeout};
 /// # Cost
 /// A free lock takes one round trip, and its release another one. A waiting client watches only the
 /// last znode before its own that excludes it. So a release wakes one writer, or all readers that
-/// the writer has kept waiting. A reader lists all contenders, because any number of other readers
-/// can stand between it and the writer that it must wait for.
+/// the writer has kept waiting. A reader lists all writers. `zk-server` leaves the other readers
+/// out of that list, while Apache's server returns them too. An upgrade lists all contenders.
 ///
 /// # Compatibility
 /// The lock is compatible with Curator's `InterProcessReadWriteLock`. With
@@ -106,6 +106,7 @@ impl RwLock {
     }
 
     /// Waits to read, but at most for `timeout`. Returns `None` if that time has passed.
+    /// With a timeout of zero, this tries once.
     ///
     /// # Errors
     /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
@@ -114,7 +115,7 @@ impl RwLock {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn read_timeout(&self, timeout: Duration) -> Result<Option<ReadGuard>> {
-        with_timeout(&self.0.zk, timeout, self.read()).await
+        wait_or_try_once(&self.0.zk, timeout, self.read(), self.try_read()).await
     }
 
     /// Waits until this client is the only one that holds the lock.
@@ -143,6 +144,7 @@ impl RwLock {
     }
 
     /// Waits to write, but at most for `timeout`. Returns `None` if that time has passed.
+    /// With a timeout of zero, this tries once.
     ///
     /// # Errors
     /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
@@ -151,7 +153,7 @@ impl RwLock {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn write_timeout(&self, timeout: Duration) -> Result<Option<WriteGuard>> {
-        with_timeout(&self.0.zk, timeout, self.write()).await
+        wait_or_try_once(&self.0.zk, timeout, self.write(), self.try_write()).await
     }
 
     /// Takes the lock for reading, with the right to write later. Other clients can read at the
@@ -191,6 +193,7 @@ impl RwLock {
 
     /// Like [`upgradable`](Self::upgradable), but waits at most for `timeout`. Returns `None` if
     /// that time has passed.
+    /// With a timeout of zero, this tries once.
     ///
     /// # Errors
     /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
@@ -199,7 +202,13 @@ impl RwLock {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn upgradable_timeout(&self, timeout: Duration) -> Result<Option<UpgradableGuard>> {
-        with_timeout(&self.0.zk, timeout, self.upgradable()).await
+        wait_or_try_once(
+            &self.0.zk,
+            timeout,
+            self.upgradable(),
+            self.try_upgradable(),
+        )
+        .await
     }
 
     /// Returns the holders and all waiting clients, in order. This reads the znode of each client.

@@ -17,7 +17,7 @@
 
 use std::time::Duration;
 
-use futures::future::{join, select_all, try_join_all};
+use futures::future::{join, join3, select_all, try_join, try_join_all};
 use serde::{Deserialize, Serialize};
 use tracing::Instrument;
 use zk_client::__private::AclRule;
@@ -31,6 +31,7 @@ use crate::layout::{
     ContenderQueue, LEASE_PREFIX, LockKind, MANY_PERMITS_PREFIX, SemaphoreDirectories,
     is_reserved_name,
 };
+use crate::lock::kazoo_semaphore::has_kazoo_clients;
 use crate::lock::lock_queue::{
     LockQueue, LockWaiter, Participant, WaiterPosition, create_if_held, list_children,
     sort_contenders,
@@ -38,7 +39,7 @@ use crate::lock::lock_queue::{
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
 use crate::support::arguments::{check_path, invalid_argument};
-use crate::support::attempts::{RetryExt, wait_for_event, while_connected, with_timeout};
+use crate::support::attempts::{RetryExt, wait_for_event, wait_or_try_once, while_connected};
 
 /// Where the number of permits of a [`Semaphore`] is defined.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +110,9 @@ impl From<u32> for Limit {
 /// The semaphore is compatible with Curator's `InterProcessSemaphoreV2`. With
 /// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `Semaphore` instead. The
 /// two layouts keep their permits in different directories. If clients mix them, each layout gives
-/// out the whole limit, and no client can notice that.
+/// out the whole limit. So unless you have chosen a layout, a call fails with
+/// [`Error::OtherLayout`] while a client with kazoo's layout has a permit or waits for one. That
+/// check costs two more reads, but no round trip.
 #[derive(Debug, Clone)]
 pub struct Semaphore {
     /// The clients that wait for permits.
@@ -139,10 +142,11 @@ impl Semaphore {
         let path = path.into();
         let zk = &zk.for_recipe(&path, AclRule::Directory);
         let SemaphoreDirectories { queue, leases } =
-            SemaphoreDirectories::new(&path, options.layout);
+            SemaphoreDirectories::new(&path, options.effective_layout());
+        let leases = LockQueue::new(zk, leases, options.clone()).at_depth(1);
         Self {
-            queue: LockQueue::new(zk, queue, options.clone()),
-            leases: LockQueue::new(zk, leases, options).for_resource(Resource::Permit),
+            queue: LockQueue::new(zk, queue, options).at_depth(1),
+            leases: leases.for_resource(Resource::Permit),
             limit: limit.into(),
             path,
         }
@@ -172,7 +176,8 @@ impl Semaphore {
     pub async fn acquire_many(&self, count: u32) -> Result<Permit> {
         self.check_arguments(count)?;
         let prefix = if count > 1 { MANY_PERMITS_PREFIX } else { "" };
-        let name = [prefix, self.queue.options.layout.label(LockKind::Lock)].concat();
+        let label = self.queue.options.effective_layout().label(LockKind::Lock);
+        let name = [prefix, label].concat();
 
         let taking = async {
             loop {
@@ -216,6 +221,7 @@ impl Semaphore {
     }
 
     /// Waits for a permit, but at most for `timeout`. Returns `None` if that time has passed.
+    /// With a timeout of zero, this tries once.
     ///
     /// # Errors
     /// [`Error::NotConnected`] if the time passes and the client has no connection.
@@ -224,7 +230,7 @@ impl Semaphore {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn acquire_timeout(&self, timeout: Duration) -> Result<Option<Permit>> {
-        with_timeout(&self.leases.zk, timeout, self.acquire()).await
+        wait_or_try_once(&self.leases.zk, timeout, self.acquire(), self.try_acquire()).await
     }
 
     /// Returns the clients that have a permit, and then the waiting clients. This reads the znode
@@ -378,9 +384,10 @@ impl Semaphore {
         // The session must still be valid when the term of the permits begins.
         let _lease = contender.session().lease();
 
+        let acl = self.leases.read_contender_acl(&zk).await?;
         let create = || {
             self.leases
-                .prepare_create(&zk, LEASE_PREFIX)
+                .prepare_create(&zk, LEASE_PREFIX, &acl)
                 .sequential()
                 .owned()
         };
@@ -414,17 +421,30 @@ impl Semaphore {
 
     /// Estimates the free permits from the number of children, without listing them. A child that
     /// is not a lease counts as one, so the result can be too low, but never too high.
+    ///
+    /// Each decision to take permits begins here. So the same round trip also looks for clients of
+    /// the other layout, and brings the ACL for the permits into the client's cache.
     async fn estimate_free_permits(&self, zk: &Handle) -> Result<FreePermits> {
         let leases = zk
             .until_answered()
             .exists(&self.leases.directory)
             .into_future()
             .with_zxid();
-        let (leases, limit) = join(leases, self.read_limit(zk, None)).await;
+        let checks = try_join(self.check_layout(zk), self.leases.read_contender_acl(zk));
+        let (leases, limit, checks) = join3(leases, self.read_limit(zk, None), checks).await;
+        checks?;
         let (stat, zxid) = leases?;
         let taken = stat.map_or(0, |stat| stat.num_children.unsigned_abs());
         let count = limit?.saturating_sub(taken);
         Ok(FreePermits { count, zxid })
+    }
+
+    async fn check_layout(&self, zk: &Handle) -> Result<()> {
+        if self.queue.options.layout.is_none() && has_kazoo_clients(zk, &self.path).await? {
+            let path = self.path.clone();
+            return Err(Error::OtherLayout { path });
+        }
+        Ok(())
     }
 
     /// Returns the number of free permits. If the caller passes `watches`, this adds watches to it

@@ -7,7 +7,7 @@
 use crate::error::Result;
 use crate::guard::held_nodes::HeldNodes;
 use crate::layout::{Access, LockKind, child_path};
-use crate::lock::lock_queue::{LockQueue, list_children, sort_contenders, wait_for_removal};
+use crate::lock::lock_queue::{LockQueue, list_children, sort_contenders, wait_for_contender};
 
 impl LockQueue {
     /// Upgrades a reader to a writer. Returns the writer's znode, or `None` if `reader` already
@@ -40,7 +40,8 @@ impl LockQueue {
                     break;
                 };
                 if let Some(other) = readers.iter().rfind(|reader| reader.name() != own) {
-                    wait_for_removal(session, &child_path(&self.directory, other.name())).await?;
+                    let path = child_path(&self.directory, other.name());
+                    wait_for_contender(session, &path).await?;
                     continue;
                 }
 

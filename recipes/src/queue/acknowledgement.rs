@@ -58,7 +58,6 @@ async fn remove_claimed_items(
         // The term ends first, so that the deletion of the claim does not count as a loss.
         claim.term.end(LossReason::Released);
         let path = claim.item_path();
-        txn = nodes.add_release_to_txn(txn);
         txn = match (&claim.rest, rest_write) {
             (None, _) => txn.op(nodes.session().delete(&path)),
             (Some(rest), RestWrite::Overwrite) => txn.op(nodes.session().set(&path, rest)),
@@ -68,11 +67,13 @@ async fn remove_claimed_items(
                 txn.op(nodes.session().delete(&path)).op(create)
             }
         };
+        // In the other order, idle consumers would see the item without a claim for a moment.
+        txn = nodes.add_release_to_txn(txn);
         owners.resize(txn.len(), claim);
         items.push(ExpectedNode::new(nodes.session(), path, claim.item_czxid));
     }
 
-    let error = match commit_if_present(&zk, txn, &items).await {
+    let error = match commit_if_present(&zk, &txn, &items).await {
         Ok(Some(_)) => return Ok(()),
         Ok(None) => return Err(first.term.rejected_write_loss().into()),
         Err(Error::Client(error)) => error,

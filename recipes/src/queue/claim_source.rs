@@ -4,9 +4,11 @@
 //! time, and the item returns when the consumer's session ends.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use futures::future::join_all;
-use zk_client::{ErrorKind, Node, OwnedNode, Parents, SessionRef};
+use futures::future::{join, join_all};
+use zk_client::__private::LeafKind;
+use zk_client::{Acl, ErrorKind, Node, OwnedNode, Parents, SessionRef};
 
 use super::consumer::{FetchedItems, ItemChoice, ItemSource};
 use super::state::QueueState;
@@ -30,12 +32,29 @@ pub(crate) struct ClaimedNode {
 pub(crate) type ClaimConverter<I> = Arc<dyn Fn(ClaimedNode) -> Option<I> + Send + Sync>;
 
 pub(crate) struct ClaimSource<I> {
-    pub(crate) queue: Arc<QueueState>,
-    /// Whether an item keeps its name when it is delivered again. The next claim then has the same
-    /// path as this one, so a fence needs a marker to prove that the claim still belongs to this
-    /// consumer.
-    pub(crate) needs_marker: bool,
-    pub(crate) convert: ClaimConverter<I>,
+    queue: Arc<QueueState>,
+    needs_marker: bool,
+    convert: ClaimConverter<I>,
+    /// How many items the server has chosen for the last take.
+    last_taken: Arc<AtomicUsize>,
+}
+
+impl<I> ClaimSource<I> {
+    /// An item `needs_marker` if it keeps its name when it is delivered again. The next claim then
+    /// has the same path as this one, so a fence needs a marker to prove that the claim still
+    /// belongs to this consumer.
+    pub(crate) fn new(
+        queue: &Arc<QueueState>,
+        needs_marker: bool,
+        convert: ClaimConverter<I>,
+    ) -> Self {
+        Self {
+            queue: Arc::clone(queue),
+            needs_marker,
+            convert,
+            last_taken: Arc::default(),
+        }
+    }
 }
 
 impl<I: Send + 'static> ItemSource for ClaimSource<I> {
@@ -51,66 +70,72 @@ impl<I: Send + 'static> ItemSource for ClaimSource<I> {
 
     async fn fetch(&self, choice: ItemChoice) -> Result<FetchedItems<Self::Item>> {
         let zk = self.queue.claims_handle();
+        let (zk, directory) = (zk.until_answered(), self.queue.items_path());
         let attempt = ClaimAttempt {
+            acl: zk.read_leaf_acl(&directory, LeafKind::Claim).await?,
             queue: Arc::clone(&self.queue),
-            session: zk.until_answered().live_session().await?,
+            session: zk.live_session().await?,
             needs_marker: self.needs_marker,
-            convert: Arc::clone(&self.convert),
+            last_taken: Arc::clone(&self.last_taken),
         };
-        // A task makes the claims, so that their timeouts begin even if nobody polls the stream. It
-        // outlives the stream, so that it can release what the server has chosen.
-        let task = tokio::spawn(attempt.claim_items(choice));
-        task.await.map_err(on_task_failure)?
+        // Each claim starts a task beside the session, which is cheapest from that thread. These
+        // tasks outlive the stream, so that they can release what the server has chosen.
+        let claims = zk.session_runtime().spawn(attempt.claim_items(choice));
+        // The timeouts of the whole batch begin here, even if nobody polls the stream.
+        let convert = Arc::clone(&self.convert);
+        let conversion = tokio::spawn(async move {
+            let claimed = claims.await.map_err(on_task_failure)??;
+            Ok(claimed.filter_map(&*convert))
+        });
+        conversion.await.map_err(on_task_failure)?
     }
 }
 
 /// One attempt to claim a batch.
-struct ClaimAttempt<I> {
+struct ClaimAttempt {
     queue: Arc<QueueState>,
     session: SessionRef,
+    /// The ACL of the claims.
+    acl: Arc<[Acl]>,
     needs_marker: bool,
-    convert: ClaimConverter<I>,
+    last_taken: Arc<AtomicUsize>,
 }
 
-/// The znode for which a request has failed.
-enum ClaimError {
-    Claim(zk_client::Error),
-    Item(zk_client::Error),
-}
-
-impl<I> ClaimAttempt<I> {
+impl ClaimAttempt {
     /// Claims the items that the server chooses, or those that the consumer has chosen.
-    async fn claim_items(self, choice: ItemChoice) -> Result<FetchedItems<I>> {
-        let (names, taken) = match choice {
+    async fn claim_items(self, choice: ItemChoice) -> Result<FetchedItems<ClaimedNode>> {
+        let (names, taken, markers) = match choice {
             ItemChoice::Take { prefix, count } => {
-                let taken = self.take_claims(prefix, count).await?;
+                let markers = self.create_expected_markers(count);
+                let (markers, taken) = join(markers, self.take_claims(prefix, count)).await;
+                self.last_taken
+                    .store(taken.as_ref().map_or(0, Vec::len), Relaxed);
+                let taken = taken?;
                 let names = taken.iter().map(|claim| claim.created().name().to_owned());
-                (names.collect(), taken)
+                (names.collect(), taken, markers)
             }
-            ItemChoice::Names(names) => (names, Vec::new()),
+            ItemChoice::Names(names) => (names, Vec::new(), Vec::new()),
         };
 
         let mut taken = taken.into_iter();
+        let mut markers = markers.into_iter();
         let mut claims = Vec::new();
         for name in &names {
-            claims.push(self.claim_item(name, taken.next()));
+            claims.push(self.hold_claim(name, taken.next(), markers.next()));
         }
         let results = join_all(claims).await;
 
         let mut fetched = FetchedItems::new(Vec::new());
+        let mut claims = Vec::new();
         let mut refusal = None;
         for (name, result) in names.into_iter().zip(results) {
             match result {
-                // The timeouts of the whole batch begin here.
-                Ok(claimed) => fetched.items.extend((self.convert)(claimed)),
-                Err(ClaimError::Claim(error)) if affects_all_claims(&error) => {
-                    refusal = Some(error)
-                }
-                Err(ClaimError::Claim(error) | ClaimError::Item(error)) => {
-                    fetched.errors.push((name, error));
-                }
+                Ok(claim) => claims.push((name, claim)),
+                Err(error) if affects_all_claims(&error) => refusal = Some(error),
+                Err(error) => fetched.errors.push((name, error)),
             }
         }
+        self.read_items(claims, &mut fetched).await;
         // A quota may have room for only some of the claims. Return those, because acknowledging
         // them makes room for more.
         match refusal {
@@ -119,13 +144,24 @@ impl<I> ClaimAttempt<I> {
         }
     }
 
+    /// Creates as many markers as the last take has needed, so that they share the write of the
+    /// next one. A claim that gets none creates its own, and reports why that fails.
+    async fn create_expected_markers(&self, count_max: usize) -> Vec<OwnedNode> {
+        if !self.needs_marker {
+            return Vec::new();
+        }
+        let count = self.last_taken.load(Relaxed).min(count_max);
+        let markers = join_all((0..count).map(|_| self.session.create_marker())).await;
+        markers.into_iter().flatten().collect()
+    }
+
     /// Lets the server claim the oldest items. The result is empty if it cannot.
     async fn take_claims(&self, prefix: String, count: usize) -> zk_client::Result<Vec<OwnedNode>> {
         // The length of a negative sequence number.
         const SEQUENCE_BYTES_MAX: usize = 11;
         let Self { queue, session, .. } = self;
         let count = count.min(queue.batch_items_max(prefix.len() + SEQUENCE_BYTES_MAX));
-        let take = session.take(queue.items_path(), prefix);
+        let take = session.take(queue.items_path(), prefix).acl(&*self.acl);
         let take = take.max_count(u32::try_from(count).unwrap_or(u32::MAX));
         match take.claim_in_one_request(&queue.claims_path()).await {
             // The claims have ended with their session.
@@ -134,39 +170,46 @@ impl<I> ClaimAttempt<I> {
         }
     }
 
-    /// Creates the claim, unless the server has `taken` it, and reads the item.
-    async fn claim_item(
+    /// Creates the claim, unless the server has `taken` it.
+    async fn hold_claim(
         &self,
         name: &str,
         taken: Option<OwnedNode>,
-    ) -> Result<ClaimedNode, ClaimError> {
+        marker: Option<OwnedNode>,
+    ) -> zk_client::Result<HeldNodes> {
         let Self { queue, session, .. } = self;
         let claim = async {
             if let Some(claim) = taken {
                 return Ok(claim);
             }
             let create = session.create(child_path(&queue.claims_path(), name), "");
-            create
-                .ephemeral()
-                .parents(Parents::Persistent)
-                .owned()
-                .await
+            let create = create.acl(&*self.acl).ephemeral();
+            create.parents(Parents::Persistent).owned().await
         };
-        let claim = if self.needs_marker {
-            HeldNodes::with_fence_marker(Resource::Item, session, claim).await
-        } else {
-            let lease = session.lease();
-            let hold = |node| HeldNodes::new(Resource::Item, node, lease, LossPolicy::default());
-            claim.await.map(hold)
-        };
-        let claim = claim.map_err(ClaimError::Claim)?;
+        if self.needs_marker {
+            // This is a large future, which a job does not need.
+            let held = HeldNodes::with_fence_marker(Resource::Item, session, claim, marker);
+            return Box::pin(held).await;
+        }
+        let lease = session.lease();
+        let hold = |node| HeldNodes::new(Resource::Item, node, lease, LossPolicy::default());
+        claim.await.map(hold)
+    }
 
-        let node = session.get(queue.item_path(name)).await;
-        Ok(ClaimedNode {
-            name: name.to_owned(),
-            node: node.map_err(ClaimError::Item)?,
-            claim,
-        })
+    /// Reads the claimed items together. Releases the claims of those that it cannot read.
+    async fn read_items(
+        &self,
+        claims: Vec<(String, HeldNodes)>,
+        fetched: &mut FetchedItems<ClaimedNode>,
+    ) {
+        let paths = Vec::from_iter(claims.iter().map(|(name, _)| self.queue.item_path(name)));
+        let nodes = self.session.get_all(&paths).await;
+        for ((name, claim), node) in claims.into_iter().zip(nodes) {
+            match node {
+                Ok((node, _)) => fetched.items.push(ClaimedNode { name, node, claim }),
+                Err(error) => fetched.errors.push((name, error)),
+            }
+        }
     }
 }
 

@@ -16,6 +16,7 @@ use futures::{Stream, StreamExt, stream};
 use zk_client::{ErrorKind, Outcome};
 use zk_proto::OpCode;
 
+use super::claim_delay::ClaimDelay;
 use super::state::QueueState;
 use super::unclaimed_items::UnclaimedItems;
 use crate::error::{Error, Result, is_write_conflict};
@@ -68,6 +69,14 @@ impl<I> FetchedItems<I> {
             is_item_gone: false,
         }
     }
+
+    pub(super) fn filter_map<J>(self, convert: impl Fn(I) -> Option<J>) -> FetchedItems<J> {
+        FetchedItems {
+            items: self.items.into_iter().filter_map(convert).collect(),
+            errors: self.errors,
+            is_item_gone: self.is_item_gone,
+        }
+    }
 }
 
 /// Returns batches of at most `count` items. The stream backs off after an error, and ends if no
@@ -98,6 +107,7 @@ pub(crate) struct Consumer<S> {
     queue: Arc<QueueState>,
     source: S,
     backoff: TaskBackoff,
+    delay: ClaimDelay,
     /// `None` while the consumer is draining.
     watched_items: Option<UnclaimedItems>,
 }
@@ -108,6 +118,7 @@ impl<S: ItemSource> Consumer<S> {
             queue: Arc::clone(queue),
             source,
             backoff: TaskBackoff::new(&queue.zk, &queue.path),
+            delay: ClaimDelay::default(),
             watched_items: None,
         }
     }
@@ -148,14 +159,27 @@ impl<S: ItemSource> Consumer<S> {
     /// The result is empty if other consumers were faster.
     async fn try_next_batch(&mut self, count: usize) -> Result<Vec<S::Item>> {
         self.source.prepare().await?;
-        let may_take = match &mut self.watched_items {
-            None => true,
-            Some(items) => {
-                items.wait_for_item().await?;
-                // The server knows only the order of arrival.
-                items.is_next_item_plain()
+        let Some(items) = &mut self.watched_items else {
+            let batch = self.choose_and_fetch(count, true).await?;
+            if !batch.is_empty() {
+                self.delay.on_item_drained();
             }
+            return Ok(batch);
         };
+        items.wait_for_item(&mut self.delay).await?;
+        // The server knows only the order of arrival.
+        let may_take = items.is_next_item_plain();
+        let batch = self.choose_and_fetch(count, may_take).await?;
+        if batch.is_empty() {
+            self.delay.on_item_missed();
+        } else {
+            self.delay.on_item_won();
+        }
+        Ok(batch)
+    }
+
+    /// Lets the server choose the items if it `may_take` them, and otherwise chooses them here.
+    async fn choose_and_fetch(&mut self, count: usize, may_take: bool) -> Result<Vec<S::Item>> {
         if may_take && let Some(prefix) = self.prefix_for_take() {
             let batch = self.fetch(ItemChoice::Take { prefix, count }).await?;
             if !batch.is_empty() {

@@ -62,11 +62,7 @@ pub(super) fn stream_batches<T: Send + 'static>(
         let item_node = state.decode_item_node(name, node, &decode)?;
         Some(ClaimedItem::new(&state, claim, item_node))
     };
-    let source = ClaimSource {
-        queue: Arc::clone(queue),
-        needs_marker: true,
-        convert: Arc::new(convert),
-    };
+    let source = ClaimSource::new(queue, true, Arc::new(convert));
     let batches = consume(queue, source, count);
     let batches = batches.map_ok(|items| Vec::from_iter(items.into_iter().filter_map(collect)));
     DeliveryBatches::new(batches.try_filter(|batch| ready(!batch.is_empty())))

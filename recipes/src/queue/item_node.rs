@@ -1,17 +1,18 @@
 //! How a consumer reads the znode of an item, and writes to the same znode later.
 //!
-//! The names of items repeat after the directory of a queue was deleted, and a transaction cannot
-//! check which znode has a name. So a consumer compares the czxid directly before each write.
-//! Otherwise a late acknowledgement would delete a new item on which nobody has worked.
+//! The names of items repeat after the directory of a queue was deleted, so a late acknowledgement
+//! could delete a new item on which nobody has worked. Each write therefore depends on the czxid.
+//! `zk-server` checks it in the transaction. Apache's server cannot, so there the consumer compares
+//! it directly before the write.
 
 use std::sync::Arc;
 
 use futures::future::try_join_all;
 use tracing::warn;
-use zk_client::{CodecError, Handle, Node, Outcome, RetryPolicy, Txn, TxnResult, Zxid};
+use zk_client::{CodecError, ErrorKind, Handle, Node, Outcome, RetryPolicy, Txn, TxnResult, Zxid};
 
 use super::state::QueueState;
-use crate::error::Result;
+use crate::error::{Result, is_write_conflict};
 use crate::support::attempts::{Attempt, RetryExt, repeat};
 
 /// The decoding half of a queue's codec.
@@ -87,22 +88,53 @@ pub(crate) fn item_txn(zk: &Handle) -> Txn {
 /// or replaced.
 pub(crate) async fn commit_if_present(
     zk: &Handle,
-    txn: Txn,
+    txn: &Txn,
     items: &[ExpectedNode],
 ) -> Result<Option<Vec<TxnResult>>> {
     let attempt = || async {
-        let reads: Vec<_> = items.iter().map(ExpectedNode::is_present).collect();
-        let are_present = try_join_all(reads).await?;
-        if are_present.contains(&false) {
-            return Ok(Attempt::Done(Ok(None)));
-        }
-        match txn.clone().commit_once().await {
-            Ok(results) => Ok(Attempt::Done(Ok(Some(results)))),
+        let committed = match commit_with_checks(txn.clone(), items).await {
+            Err(error) if needs_reads(&error) => commit_after_reads(txn.clone(), items).await,
+            committed => committed,
+        };
+        match committed {
             Err(error) if error.outcome() == Outcome::NotApplied => Err(error.into()),
             // Do not retry. If the deletion was applied, a retry would find the item gone, and
             // would conclude that another consumer has removed it.
-            Err(error) => Ok(Attempt::Done(Err(error.into()))),
+            committed => Ok(Attempt::Done(committed.map_err(Into::into))),
         }
     };
     repeat(zk, attempt).await?
+}
+
+/// The results of a transaction, or `None` if one of its znodes was deleted or replaced.
+type CommitResult = zk_client::Result<Option<Vec<TxnResult>>>;
+
+async fn commit_with_checks(txn: Txn, items: &[ExpectedNode]) -> CommitResult {
+    let checks = items
+        .iter()
+        .map(|item| item.zk.check_czxid(&item.path, item.czxid));
+    match txn.prepend_ops(checks).commit_once().await {
+        Ok(mut results) => Ok(Some(results.split_off(items.len()))),
+        Err(error) => match error.txn_index() {
+            Some(index) if index < items.len() && is_write_conflict(&error) => Ok(None),
+            _ => Err(error.without_first_ops(items.len())),
+        },
+    }
+}
+
+/// Whether the server lacks the checks, or they make the request too long.
+fn needs_reads(error: &zk_client::Error) -> bool {
+    let is_refused = matches!(
+        error.kind(),
+        ErrorKind::Unimplemented | ErrorKind::RequestTooLong { .. }
+    );
+    is_refused && error.outcome() == Outcome::NotApplied
+}
+
+async fn commit_after_reads(txn: Txn, items: &[ExpectedNode]) -> CommitResult {
+    let reads: Vec<_> = items.iter().map(ExpectedNode::is_present).collect();
+    if try_join_all(reads).await?.contains(&false) {
+        return Ok(None);
+    }
+    txn.commit_once().await.map(Some)
 }

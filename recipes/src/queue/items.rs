@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::future::{join, join_all, ready};
 use futures::{StreamExt, TryStreamExt, stream};
 use tracing::warn;
+use zk_client::__private::LeafKind;
 use zk_client::{Acl, ErrorKind, Handle, Outcome, Zxid};
 
 use super::consumer::{FetchedItems, ItemChoice, ItemSource, consume};
@@ -164,8 +165,15 @@ impl QueueState {
         count: usize,
     ) -> Result<Vec<RemovedNode<T>>> {
         let zk = self.zk.until_answered();
+        let directory = self.items_path();
+        let acl = match zk.read_leaf_acl(&directory, LeafKind::Item).await {
+            // The consumer does not need that ACL. Without it, the server may refuse to choose.
+            Err(error) if error.kind() == ErrorKind::NoAuth => zk.acl().into(),
+            acl => acl?,
+        };
         let take = zk
-            .take(self.items_path(), prefix)
+            .take(directory, prefix)
+            .acl(&*acl)
             .skip_claimed(self.claims_path())
             .max_count(u32::try_from(count).unwrap_or(u32::MAX));
         let taken = take.in_one_request().await?;
@@ -174,9 +182,8 @@ impl QueueState {
         for (name, node) in taken.unwrap_or_default() {
             let item_node = self.decode_item_node(name, node, &decode);
             let item_node = item_node.expect("only a consumer of raw bytes lets the server choose");
-            // The server removes only items that have the same readers as this handle's ACL.
-            let acl = zk.acl().to_vec();
-            removed.push(RemovedNode::new(&self, item_node, acl));
+            // The server removes only items that have the same readers as this ACL.
+            removed.push(RemovedNode::new(&self, item_node, acl.to_vec()));
         }
         Ok(removed)
     }
@@ -195,7 +202,7 @@ impl QueueState {
             items.push(ExpectedNode::new(zk, path, node.stat.czxid));
         }
 
-        let results = commit_if_present(zk, txn, &items).await?;
+        let results = commit_if_present(zk, &txn, &items).await?;
         if results.is_none() {
             return Ok(Vec::new());
         }

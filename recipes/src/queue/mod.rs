@@ -17,7 +17,9 @@
 //! only if the ACLs or the chroot allow nothing else.
 
 mod acknowledgement;
+mod admission;
 mod claim;
+mod claim_delay;
 pub(crate) mod claim_source;
 pub(crate) mod consumer;
 mod delivery;

@@ -5,7 +5,8 @@
 //!
 //! With [`max_items`](super::QueueOptions::max_items), the producer counts the items first, and
 //! waits while there are too many. The servers cannot check that number in a transaction, so only
-//! a local lock keeps two puts from using the same room.
+//! a local lock keeps two puts from using the same room. The puts that wait for it share one count:
+//! see [`admission`](super::admission).
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -13,14 +14,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::try_join;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
+use zk_client::__private::LeafKind;
 use zk_client::{Acl, Handle, Txn};
 
 use super::state::{QueueState, count_children, is_missing};
-use crate::error::Result;
-use crate::layout::{QueueFormat, Rank};
+use crate::error::{Error, Result};
+use crate::layout::{QueueFormat, Rank, parse_job_time};
 use crate::lock::lock_queue::wait_for_children;
 use crate::support::arguments::invalid_argument;
 use crate::support::attempts::RetryExt;
@@ -30,7 +33,10 @@ use crate::support::task::on_task_failure;
 impl QueueState {
     /// Adds a znode for each entry, all in one transaction.
     pub(super) async fn put(self: &Arc<Self>, nodes: Vec<(Rank, Bytes)>) -> Result<()> {
-        self.put_with(self.zk.acl(), nodes).await
+        self.options.check(&self.path)?;
+        let (zk, directory) = (self.zk.retrying(), self.items_path());
+        let acl = zk.read_leaf_acl(&directory, LeafKind::Item).await?;
+        self.put_with(&acl, nodes).await
     }
 
     /// Like [`put`](Self::put), with another ACL.
@@ -59,11 +65,11 @@ impl QueueState {
         let Some(max_items) = self.options.max_items.filter(|_| count > 0) else {
             return self.add_items(txn).await;
         };
-        let Some(others_max) = (max_items as usize).checked_sub(count) else {
+        if count > max_items as usize {
             let expected = "no more than the queue may hold; add them in smaller batches";
             return Err(invalid_argument("items", count, expected));
-        };
-        self.add_items_when_they_fit(txn, others_max).await
+        }
+        self.add_items_when_admitted(txn, count).await
     }
 
     /// The part of an item's name before its sequence number.
@@ -75,46 +81,68 @@ impl QueueState {
         })
     }
 
-    /// Waits until the queue has at most `others_max` items, and then commits `txn`.
-    async fn add_items_when_they_fit(self: &Arc<Self>, txn: Txn, others_max: usize) -> Result<()> {
+    /// Commits `txn` as soon as this put or another one has found room for its `count` items.
+    async fn add_items_when_admitted(self: &Arc<Self>, txn: Txn, count: usize) -> Result<()> {
+        let (ticket, admitted) = self.waiting_puts.enqueue(count);
+        let queue = Arc::clone(self);
+        // Tasks hold the lock, so that a put that nobody polls does not block the others.
+        let mut commit = AbortOnDropHandle::new(tokio::spawn(async move {
+            let _room = admitted.await.map_err(|_| Error::Stopped)?;
+            queue.add_items(txn).await
+        }));
+        tokio::select! {
+            biased;
+            committed = &mut commit => return committed.map_err(on_task_failure)?,
+            Err(error) = self.find_room(ticket.number, count) => if ticket.withdraw() {
+                return Err(error);
+            },
+        }
+        commit.await.map_err(on_task_failure)?
+    }
+
+    /// Waits until a put is admitted, and then keeps its turn until the caller drops the future.
+    async fn find_room(self: &Arc<Self>, ticket: u64, count: usize) -> Result<Infallible> {
         // The task whose put has just succeeded would otherwise be the first to find room again.
         let start = now();
         let wait_max = self.options.line_wait_max;
         let _turn = timeout(wait_max, self.zk.wait_for_write_turn(&self.items_path())).await;
-        let try_add = || async {
-            // A task holds the lock, so that a put that nobody polls does not block the others.
-            let task = tokio::spawn(Arc::clone(self).try_add_items(txn.clone(), others_max));
-            AbortOnDropHandle::new(task)
-                .await
-                .map_err(on_task_failure)?
+        let try_admit = || async {
+            if self.waiting_puts.is_waiting(ticket) {
+                let task = tokio::spawn(Arc::clone(self).admit_puts(ticket, count));
+                let task = AbortOnDropHandle::new(task);
+                task.await.map_err(on_task_failure)??;
+            }
+            Result::<_>::Ok(!self.waiting_puts.is_waiting(ticket))
         };
-        if try_add().await? {
-            return Ok(());
+        if try_admit().await? {
+            return pending().await;
         }
 
-        let add_when_there_is_room = async {
+        let admit_when_there_is_room = async {
             let time_left = wait_max.saturating_sub(now() - start);
-            let _first_position = self.wait_in_producer_line(time_left).await;
+            let first_position = self.wait_in_producer_line(time_left).await;
             loop {
-                self.wait_for_room(others_max).await?;
-                if try_add().await? {
-                    return Ok(());
+                self.wait_for_room(count).await?;
+                if try_admit().await? {
+                    return Result::<_>::Ok(first_position);
                 }
             }
         };
-        tokio::select! {
+        let _first_position = tokio::select! {
             biased;
-            result = add_when_there_is_room => result,
+            admitted = admit_when_there_is_room => admitted?,
             never = self.warn_about_long_wait() => match never {},
-        }
+        };
+        pending().await
     }
 
     /// An operator who deletes a delayed job makes room too.
-    async fn wait_for_room(&self, others_max: usize) -> Result<()> {
+    async fn wait_for_room(&self, count: usize) -> Result<()> {
         let zk = self.zk.until_answered();
         let mut directories = vec![self.items_path()];
         directories.extend(self.delayed_path.clone());
-        wait_for_children(&zk, &directories, || self.has_at_most(&zk, others_max)).await
+        let has_room = || async { Ok(self.count_free_items(&zk, count).await? >= count) };
+        wait_for_children(&zk, &directories, has_room).await
     }
 
     async fn warn_about_long_wait(&self) -> Infallible {
@@ -128,25 +156,23 @@ impl QueueState {
         pending().await
     }
 
-    /// Returns `false` if the queue has more than `others_max` items.
-    async fn try_add_items(self: Arc<Self>, txn: Txn, others_max: usize) -> Result<bool> {
+    /// Counts the items. If `count` more fit, this admits the ticket's put, and further ones.
+    async fn admit_puts(self: Arc<Self>, ticket: u64, count: usize) -> Result<()> {
         let zk = self.zk.retrying();
-        let _lock = match self.put_lock.try_lock() {
+        let room = &self.waiting_puts.room;
+        let lock = match Arc::clone(room).try_lock_owned() {
             Ok(lock) => lock,
             Err(_) => {
                 // Without this request, the timeouts of the waiting puts would add up.
-                if !self.has_at_most(&zk, others_max).await? {
-                    return Ok(false);
+                if self.count_free_items(&zk, count).await? < count {
+                    return Ok(());
                 }
-                self.put_lock.lock().await
+                Arc::clone(room).lock_owned().await
             }
         };
-
-        if !self.has_at_most(&zk, others_max).await? {
-            return Ok(false);
-        }
-        self.add_items(txn).await?;
-        Ok(true)
+        let free_items = self.count_free_items(&zk, count).await?;
+        self.waiting_puts.admit(ticket, free_items, lock);
+        Ok(())
     }
 
     /// Commits `txn`, and creates the directory if it is missing.
@@ -174,12 +200,33 @@ impl QueueState {
         Ok(())
     }
 
-    async fn has_at_most(&self, zk: &Handle, items: usize) -> Result<bool> {
-        let mut count = self.count_items(zk, LISTED_FOR_PUT_MAX).await?;
-        if let Some(delayed) = &self.delayed_path {
-            count += count_children(zk, delayed).await?;
+    /// Returns how many more items fit. Foreign names count as items, unless they decide whether
+    /// the `needed` ones fit: they never leave, so they could keep a small queue full for ever.
+    async fn count_free_items(&self, zk: &Handle, needed: usize) -> Result<usize> {
+        let max_items = self.options.max_items.unwrap_or(u32::MAX) as usize;
+        let count_delayed = async {
+            match &self.delayed_path {
+                Some(delayed) => count_children(zk, delayed).await,
+                None => Ok(0),
+            }
+        };
+        let directory = self.items_path();
+        let (mut ready, mut delayed) =
+            try_join(count_children(zk, &directory), count_delayed).await?;
+        if ready + delayed + needed > max_items {
+            ready = self
+                .count_listed_items(zk, ready, LISTED_FOR_PUT_MAX)
+                .await?;
         }
-        Ok(count <= items)
+        if ready + delayed + needed > max_items
+            && (1..=LISTED_FOR_PUT_MAX).contains(&delayed)
+            && let Some(path) = &self.delayed_path
+        {
+            let children = zk.children(&**path).optional().await?;
+            let names = children.iter().flat_map(|children| &children.names);
+            delayed = names.filter_map(|name| parse_job_time(name)).count();
+        }
+        Ok(max_items.saturating_sub(ready + delayed))
     }
 }
 

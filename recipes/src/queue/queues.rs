@@ -209,14 +209,15 @@ queue! {
     /// watch a backlog.
     ///
     /// An idle consumer claims a new item after a random delay of up to 50 ms, so that few claims
-    /// collide. A consumer that finds an item at once does not wait.
+    /// collide. A consumer that finds an item at once does not wait. A consumer that is alone waits
+    /// only for every sixteenth item, so that it notices other consumers.
     ///
     /// # Limiting the size
     /// With [`max_items`](QueueOptions::max_items), producers wait while the queue is full. They
     /// wait in a line, in which only the first one watches the queue. After 2 s, a producer leaves
     /// the line and watches the queue itself.
     ///
-    /// A `Queue` and its clones add items one call at a time, so they keep the limit. Separate
+    /// A `Queue` and its clones share their counts of the items, so they keep the limit. Separate
     /// producers that count the items at the same time can exceed it by one call each. So can the
     /// items that a dropped [`items`](Self::items) stream puts back.
     ///

@@ -1,14 +1,16 @@
 //! The directories of a queue, and the state that its producers and consumers share.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use tracing::debug;
 use zk_client::__private::AclRule;
-use zk_client::{ErrorKind, Handle, Node, Outcome};
+use zk_client::{ErrorKind, Handle, Node, Outcome, Parents};
 use zk_proto::path::parent_of;
 
 use super::QueueOptions;
+use super::admission::WaitingPuts;
 use super::failed_items::FailedItems;
 use crate::error::{Result, is_write_conflict};
 use crate::guard::held_nodes::HeldNodes;
@@ -28,9 +30,10 @@ pub(crate) struct QueueState {
     claims_path: OnceLock<String>,
     /// The parent of the producers' line, as soon as it is known.
     line_parent: OnceLock<String>,
-    /// Held from counting the items until adding more.
-    pub(super) put_lock: tokio::sync::Mutex<()>,
+    pub(super) waiting_puts: WaitingPuts,
     pub(super) failed_items: Mutex<FailedItems>,
+    /// Whether a job has failed here since the consumer has last drawn its delay.
+    pub(crate) has_failed_job: AtomicBool,
     /// The directory of a job queue's delayed jobs. They count towards the limit on the items.
     pub(super) delayed_path: Option<String>,
     /// See [`Self::claims_handle`].
@@ -54,8 +57,9 @@ impl QueueState {
             options,
             claims_path,
             line_parent: OnceLock::new(),
-            put_lock: tokio::sync::Mutex::default(),
+            waiting_puts: WaitingPuts::default(),
             failed_items: Mutex::default(),
+            has_failed_job: AtomicBool::new(false),
             delayed_path: None,
         }
     }
@@ -174,7 +178,11 @@ impl QueueState {
         let wait = async {
             let name = format!("full{}", self.path.replace('/', "|"));
             let path = child_path(self.locate_line_parent(&zk).await?, &name);
-            let line = LockQueue::new(&zk, path, LockOptions::default());
+            let line = LockQueue::new(
+                &zk,
+                path,
+                LockOptions::default().parents(Parents::Container),
+            );
             line.acquire(LockKind::Lock).await
         };
         match with_timeout(&zk, wait_max, wait).await {
@@ -227,8 +235,18 @@ impl QueueState {
     }
 
     /// Counts all children as items if there are more than `listed_max`.
-    pub(super) async fn count_items(&self, zk: &Handle, listed_max: usize) -> Result<usize> {
+    async fn count_items(&self, zk: &Handle, listed_max: usize) -> Result<usize> {
         let count = count_children(zk, &self.items_path()).await?;
+        self.count_listed_items(zk, count, listed_max).await
+    }
+
+    /// Like [`count_items`](Self::count_items), for a directory with `count` children.
+    pub(super) async fn count_listed_items(
+        &self,
+        zk: &Handle,
+        count: usize,
+        listed_max: usize,
+    ) -> Result<usize> {
         if count == 0 || count > listed_max {
             return Ok(count);
         }
@@ -249,7 +267,8 @@ impl QueueState {
     /// How many items with names of this length one request can remove.
     pub(super) fn batch_items_max(&self, name_bytes: usize) -> usize {
         // An acknowledgement deletes the item, its claim and a marker. The overhead covers the
-        // encoding and the name of the marker.
+        // encoding and the name of the marker. The other half of the request has room for the
+        // checks of the czxids.
         const ITEM_OVERHEAD_BYTES: usize = 128;
         let root = self.zk.root().len();
         let claims = self.claims_path().len();

@@ -3,9 +3,8 @@
 //! The consumer lists the items and the claims once, and then follows their events. A list for
 //! each item would make the work grow with the square of the queue's length.
 //!
-//! All idle consumers see a new item at the same time. Each waits for a random delay, and tries
-//! only if the item is still free then. So the items spread evenly, few claims collide, and no
-//! consumer depends on another one.
+//! All idle consumers see a new item at the same time. Each waits for its [`ClaimDelay`], and tries
+//! only if the item is still free then. So no consumer depends on another one.
 //!
 //! The consumer prefers the first item without a claim. After lost races, it chooses at random
 //! among the first few items. It skips the items in [`FailedItems`](super::failed_items) during
@@ -13,14 +12,15 @@
 
 use std::mem::take;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use rand::RngExt;
 use rand::seq::IteratorRandom;
 use tokio::time::sleep;
 use tracing::warn;
 use zk_client::ErrorKind;
 
+use super::claim_delay::ClaimDelay;
 use super::failed_items::ItemOrigin;
 use super::skipped_items::SkippedItems;
 use super::state::QueueState;
@@ -30,9 +30,6 @@ use crate::layout::{ItemKey, Rank};
 use crate::support::attempts::{RetryExt, wait_for_event};
 use crate::support::clock::{now, to_unix_ms, wall_clock_now};
 use crate::support::environment::{count_znode_visit, rng};
-
-/// The longest random delay before a claim. It is much longer than a write in a local network.
-const CLAIM_DELAY_MAX: Duration = Duration::from_millis(50);
 
 /// Consumers that compete choose among at most this number of items, or of batches.
 const CANDIDATE_ITEMS_MAX: usize = 16;
@@ -80,24 +77,37 @@ impl UnclaimedItems {
         })
     }
 
-    /// Waits until an item is due, and no other consumer has claimed it during a random delay. A
+    /// Waits until an item is due, and no other consumer has claimed it during the delay. A
     /// consumer that finds an item at once needs no delay.
-    pub(super) async fn wait_for_item(&mut self) -> Result<()> {
-        let mut needs_delay = false;
-        loop {
-            self.refresh().await?;
-            match self.time_until_next_item() {
-                Some(Duration::ZERO) if needs_delay => {
-                    sleep(self.draw_claim_delay()).await;
-                    needs_delay = false;
-                }
-                Some(Duration::ZERO) => return Ok(()),
-                wait => {
-                    self.wait_for_change(wait).await?;
-                    needs_delay = true;
-                }
+    pub(super) async fn wait_for_item(&mut self, delay: &mut ClaimDelay) -> Result<()> {
+        let mut wait = self.read_time_until_next_item().await?;
+        if !self.claims.names.is_empty() {
+            delay.on_claims_found();
+        }
+        while wait != Some(Duration::ZERO) {
+            self.wait_for_change(wait).await?;
+            wait = self.read_time_until_next_item().await?;
+            if wait != Some(Duration::ZERO) {
+                continue;
+            }
+            if self.queue.has_failed_job.swap(false, Relaxed) {
+                delay.on_job_failed();
+            }
+            let delay_time = delay.draw(self.count_due_items(), &mut rng());
+            if !delay_time.is_zero() {
+                sleep(delay_time).await;
+                wait = self.read_time_until_next_item().await?;
+            }
+            if wait != Some(Duration::ZERO) {
+                delay.on_item_missed();
             }
         }
+        Ok(())
+    }
+
+    async fn read_time_until_next_item(&mut self) -> Result<Option<Duration>> {
+        self.refresh().await?;
+        Ok(self.time_until_next_item())
     }
 
     /// Whether the next item is a fresh one without a priority or a delay.
@@ -187,7 +197,8 @@ impl UnclaimedItems {
         Ok(())
     }
 
-    /// Applies all events that have already arrived.
+    /// Applies all events that have already arrived. An item is deleted before its claim, so in
+    /// this order a finished item never looks free.
     async fn refresh(&mut self) -> Result<()> {
         self.claims.refresh_names().await?;
         self.items.refresh_names().await?;
@@ -232,12 +243,6 @@ impl UnclaimedItems {
                 failed.remove(item);
             }
         }
-    }
-
-    /// With several due items, several consumers should claim at once, so the delay is shorter.
-    fn draw_claim_delay(&self) -> Duration {
-        let items = u32::try_from(self.count_due_items()).unwrap_or(u32::MAX);
-        CLAIM_DELAY_MAX.mul_f64(rng().random()) / items.max(1)
     }
 
     /// Counts the fresh items that are due, up to a backlog.

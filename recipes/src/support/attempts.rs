@@ -139,7 +139,21 @@ pub(crate) async fn until_session_ends(
     }
 }
 
-/// Runs the work of a `*_timeout` function. After `limit`, this returns `None` if the client is
+/// Runs the work of a `*_timeout` function. No request completes in zero time, so with that limit
+/// this runs `try_once` instead of the wait.
+pub(crate) async fn wait_or_try_once<T>(
+    zk: &Handle,
+    limit: Duration,
+    wait: impl Future<Output = Result<T>>,
+    try_once: impl Future<Output = Result<Option<T>>>,
+) -> Result<Option<T>> {
+    match limit {
+        Duration::ZERO => try_once.await,
+        _ => with_timeout(zk, limit, wait).await,
+    }
+}
+
+/// Limits a wait. After `limit`, this returns `None` if the client is
 /// connected, and an error otherwise. So the caller does not mistake an outage for a resource that
 /// is in use.
 pub(crate) async fn with_timeout<T>(

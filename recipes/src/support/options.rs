@@ -62,7 +62,7 @@ macro_rules! options {
 
         impl<C> $name<C> {
             /// Returns the other options, and the codec.
-            fn split_codec(self) -> ($name, C) {
+            pub(crate) fn split_codec(self) -> ($name, C) {
                 ($name { $($option: self.$option,)* codec: $default_codec }, self.codec)
             }
         }

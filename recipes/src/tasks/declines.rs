@@ -31,10 +31,6 @@ use crate::cache::znode_cache::{Snapshot, ZnodeCache};
 use crate::group::keep_alive::KeepAliveNode;
 use crate::support::clock::now;
 
-/// After this number of failures without a healthy run between them, another member gets the
-/// work.
-pub(super) const FAILURES_BEFORE_HANDOVER: u32 = 3;
-
 /// The maximum number of declines that wait for the next write of the member's znode.
 pub(super) const WAITING_DECLINES_MAX: usize = 1000;
 
@@ -91,39 +87,27 @@ impl Declines {
     }
 }
 
-/// Counts the failures of one task or item on this member.
+/// Lets this member decline one task or item.
 #[derive(Debug)]
-pub(super) struct FailureCounter {
+pub(super) struct DeclineSender {
     work: String,
-    failures: u32,
     /// How often members had declined the work when this member got it.
     pub(super) earlier_declines: u32,
     publisher: mpsc::Sender<String>,
 }
 
-impl FailureCounter {
+impl DeclineSender {
     pub(super) fn new(work: &str, declines: &Declines, publisher: mpsc::Sender<String>) -> Self {
         Self {
             work: work.to_owned(),
-            failures: 0,
             earlier_declines: declines.last_number(work),
             publisher,
         }
     }
 
-    /// Forgets the failures, because the work has since been healthy on this member.
-    pub(super) const fn reset(&mut self) {
-        self.failures = 0;
-    }
-
-    /// Counts a failure, and declines the work if it has failed often enough.
-    pub(super) async fn on_failure(&mut self) {
-        self.failures += 1;
-        if self.failures == FAILURES_BEFORE_HANDOVER {
-            self.failures = 0;
-            // The publisher ends only when the member leaves, which also hands over the work.
-            let _is_member = self.publisher.send(self.work.clone()).await;
-        }
+    pub(super) async fn decline(&self) {
+        // The publisher ends only when the member leaves, which also hands over the work.
+        let _is_member = self.publisher.send(self.work.clone()).await;
     }
 }
 

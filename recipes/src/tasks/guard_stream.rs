@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use futures::{Stream, TryStreamExt, stream};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::{ErrorKind, Handle};
 
-use super::declines::FailureCounter;
+use super::declines::DeclineSender;
 use crate::error::{Error, LossReason, Result};
 use crate::guard::term::{Recall, RecallTermOnDrop, Term};
-use crate::handler::{HEALTHY_RUN_TIME, RestartBackoff};
+use crate::handler::{RestartPolicy, WorkEnd, WorkKind};
 use crate::support::attempts::TaskBackoff;
 use crate::support::clock::now;
 
@@ -173,26 +173,6 @@ pub(super) struct GuardSender<G> {
     health: Arc<MemberHealth>,
 }
 
-/// How one offer of some work has ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum WorkEnd {
-    /// The application has dropped the guard, or its handler has failed.
-    Failed,
-    /// The handler has returned without a failure.
-    Finished,
-    /// The guard was lost or recalled.
-    Lost,
-}
-
-impl From<&LossReason> for WorkEnd {
-    fn from(reason: &LossReason) -> Self {
-        match reason {
-            LossReason::Released => Self::Failed,
-            _ => Self::Lost,
-        }
-    }
-}
-
 /// The end of one offer, and how long the application has worked.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct WorkReport {
@@ -209,13 +189,6 @@ impl WorkReport {
             run_time: now() - started_at,
         }
     }
-}
-
-/// When some work may start again on this member, and the backoff for its next end.
-#[derive(Debug)]
-pub(super) struct LastRestart {
-    due: Instant,
-    backoff: RestartBackoff,
 }
 
 impl<G: Deref<Target = Term>> GuardSender<G> {
@@ -248,91 +221,72 @@ impl<G: Deref<Target = Term>> GuardSender<G> {
     }
 
     /// Calls `attempt` in a loop. Each call offers the work at `path` once, and returns why that
-    /// offer has ended. A backoff follows an error, and also follows when the application gives
-    /// back the work. `counter` counts the failures that might not happen on another member.
+    /// offer has ended. Without `declines`, work that keeps failing stays with this member.
     pub(super) async fn repeat<F>(
         &self,
         path: &str,
-        counter: Option<FailureCounter>,
+        declines: Option<DeclineSender>,
         attempt: impl FnMut() -> F,
     ) where
         F: Future<Output = Result<WorkReport>>,
     {
-        self.repeat_after(&mut None, path, counter, attempt).await;
+        let mut policy = RestartPolicy::new(WorkKind::Assigned);
+        self.repeat_with(&mut policy, path, declines, attempt).await;
     }
 
-    /// Like [`repeat`](Self::repeat), and continues the backoff of an earlier call.
-    pub(super) async fn repeat_after<F>(
+    /// Like [`repeat`](Self::repeat), with the policy of an earlier call.
+    pub(super) async fn repeat_with<F>(
         &self,
-        last_restart: &mut Option<LastRestart>,
+        policy: &mut RestartPolicy,
         path: &str,
-        mut counter: Option<FailureCounter>,
+        declines: Option<DeclineSender>,
         mut attempt: impl FnMut() -> F,
     ) where
         F: Future<Output = Result<WorkReport>>,
     {
         let mut backoff = TaskBackoff::new(&self.zk, path);
-        // Work that fails on all members moves among them more and more slowly.
-        let declines = counter
+        let earlier_declines = declines
             .as_ref()
-            .map_or(0, |counter| counter.earlier_declines);
-        let mut restart_backoff = RestartBackoff::after_restarts(declines);
-        if let Some(last) = last_restart
-            && now() < last.due + HEALTHY_RUN_TIME
-        {
-            restart_backoff = last.backoff;
-            sleep_until(last.due).await;
-        }
+            .map_or(0, |sender| sender.earlier_declines);
+        let mut delay = policy.on_assignment(earlier_declines, now());
         // While this is set, the stream is stale.
         let mut failure = None;
         loop {
+            // Even a timer of zero would wait for the runtime's next tick.
+            if !delay.is_zero() {
+                sleep(delay).await;
+            }
             let mut running = pin!(attempt());
             let early_end = timeout(RECOVERED_AFTER, &mut running).await;
             drop(failure.take());
-            let end = match early_end {
-                Ok(end) => end,
+            let result = match early_end {
+                Ok(result) => result,
                 Err(_) => running.await,
             };
 
-            if let Some(counter) = &mut counter {
-                count_failure(counter, &end).await;
-            }
-            match end {
-                Ok(report) if report.end == WorkEnd::Lost => {}
-                Ok(report) => {
-                    let due = now() + restart_backoff.next_delay(report.run_time);
-                    *last_restart = Some(LastRestart {
-                        due,
-                        backoff: restart_backoff,
-                    });
-                    sleep_until(due).await;
+            let (end, run_time) = match &result {
+                Ok(report) => (report.end, report.run_time),
+                Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {
+                    (WorkEnd::Refused, Duration::ZERO)
                 }
-                Err(error) => {
-                    failure = Some(Arc::clone(&self.health.failures));
-                    if let Err(error) = backoff.wait_after(error).await {
-                        let _has_stream = self.slots.send(Err(error)).await;
-                        return;
-                    }
+                Err(_) => (WorkEnd::Lost, Duration::ZERO),
+            };
+            let restart = policy.on_end(end, run_time, now());
+            delay = restart.delay;
+            if restart.hands_over
+                && let Some(sender) = &declines
+            {
+                sender.decline().await;
+            }
+
+            if let Err(error) = result {
+                failure = Some(Arc::clone(&self.health.failures));
+                if let Err(error) = backoff.wait_after(error).await {
+                    let _has_stream = self.slots.send(Err(error)).await;
+                    return;
                 }
             }
         }
-    }
-}
-
-/// Counts the end of an offer if it is a failure that might not happen on another member.
-async fn count_failure(counter: &mut FailureCounter, end: &Result<WorkReport>) {
-    if end
-        .as_ref()
-        .is_ok_and(|report| report.run_time >= HEALTHY_RUN_TIME)
-    {
-        counter.reset();
-    }
-    let is_local_failure = match end {
-        Ok(report) => report.end == WorkEnd::Failed,
-        Err(error) => error.kind() == Some(&ErrorKind::NoAuth),
-    };
-    if is_local_failure {
-        counter.on_failure().await;
     }
 }
 

@@ -7,8 +7,9 @@
 //! ```
 //!
 //! The record is persistent, so the lease outlives its holder's process. A client may replace the
-//! record if it is the holder, or if the end has passed on its own clock. The recorded end is later
-//! than the holder's own end by the skew, so a client with a fast clock does not begin too early.
+//! record if it is the holder, or if the end has passed both on its own clock and on the
+//! ensemble's. The holder computes the end by both clocks too, and records the later one, because
+//! kazoo judges by its own clock alone. It adds the skew, for clients of kazoo with a fast clock.
 //!
 //! Each write checks the version of the record. The lock only excludes kazoo, which replaces the
 //! record of a free lease without a check. So a renewal before the end needs no lock.
@@ -18,13 +19,14 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use futures::future::join_all;
+use futures::StreamExt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
-use zk_client::__private::AclRule;
-use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, Parents, SessionRef};
+use zk_client::__private::{AclRule, pipeline};
+use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, SessionRef};
 
 use crate::error::{Error, LossReason, Result, is_write_conflict};
 use crate::guard::Guard;
@@ -38,7 +40,7 @@ use crate::support::attempts::{
     Attempt, RetryExt, TaskBackoff, in_session, repeat, until_session_ends, wait_for_event,
     while_connected,
 };
-use crate::support::clock::wall_clock_now;
+use crate::support::clock::{from_unix_ms, now, wall_clock_now};
 use crate::support::options::options;
 
 /// The version of the record's format.
@@ -60,9 +62,9 @@ options! {
         /// option, the znodes are compatible with kazoo's `MultiNonBlockingLease`. Default: one
         /// client, compatible with kazoo's `NonBlockingLease`.
         count(u32): Option<u32> = None;
-        /// Sets the maximum difference between the clocks of the clients. After the holder's lease
-        /// has ended, other clients wait for this time before they can get the lease. Default:
-        /// `5s`.
+        /// Sets the maximum difference between the clocks of the servers, and of kazoo's clients.
+        /// After the holder's lease has ended, other clients wait for this time before they can get
+        /// the lease. Default: `5s`.
         skew(Duration): Duration = Duration::from_secs(5), as "humantime_serde";
     }
 }
@@ -70,8 +72,7 @@ options! {
 /// A lease that belongs to a client for a fixed time, even if its process stops. It does not
 /// record whether work was done. For a job on a schedule, use a [`CronJob`](crate::CronJob).
 ///
-/// The clocks of all clients must be synchronized. See [`TimeLeaseOptions::skew`]. If they may not
-/// be, or if another machine should continue the job as soon as its process fails, use a
+/// If another machine should continue the job as soon as its process fails, use a
 /// [`Mutex`](crate::Mutex).
 ///
 /// [The guide](crate::guide::tasks#time-leases) shows how to use a lease.
@@ -88,9 +89,12 @@ options! {
 ///
 /// # Guarantees
 /// One id has the lease at a time, or up to [`count`](TimeLeaseOptions::count) ids, provided that
-/// the clocks of the clients differ by less than [`skew`](TimeLeaseOptions::skew). Two processes
-/// with the same id hold the lease together, as can happen during a restart. If a deployment
-/// changes the ids, the old id keeps the lease until its end.
+/// the ensemble's clock does not jump ahead by more than [`skew`](TimeLeaseOptions::skew). A lease
+/// is free only when it has ended by that clock and by the clock of the client that takes it. So a
+/// wrong clock on a client can only make others wait longer.
+///
+/// Two processes with the same id hold the lease together, as can happen during a restart. If a
+/// deployment changes the ids, the old id keeps the lease until its end.
 ///
 /// The fencing token grows with each renewal. A lost connection or an expired session does not end
 /// the lease. When its time is over, [`lost`](Term::lost) returns [`LossReason::TimedOut`].
@@ -104,9 +108,11 @@ options! {
 /// With [`count`](TimeLeaseOptions::count), each lease has these znodes in `<path>/<number>`.
 ///
 /// # Compatibility
-/// The znodes are those of kazoo's `NonBlockingLease` and `MultiNonBlockingLease`. kazoo deletes
-/// the record and creates it again, which resets its version. So after kazoo has had the lease, the
-/// [`commit`](Term::commit) of an earlier holder can succeed again.
+/// The znodes are those of kazoo's `NonBlockingLease` and `MultiNonBlockingLease`. kazoo
+/// trusts its own clock, so that clock must differ from the ensemble's by less than the skew.
+///
+/// kazoo deletes the record and creates it again, which resets its version. So after kazoo has had
+/// the lease, the [`commit`](Term::commit) of an earlier holder can succeed again.
 #[derive(Debug, Clone)]
 pub struct TimeLease {
     zk: Handle,
@@ -150,8 +156,23 @@ impl LeaseRecord {
     }
 
     fn end_time(&self) -> Result<SystemTime> {
-        let invalid = |error| CodecError::new(format!("{:?}: {error}", self.end));
+        let invalid = |error| CodecError::new(format!("the end of the lease: {error}"));
         Ok(humantime::parse_rfc3339_weak(&self.end).map_err(invalid)?)
+    }
+}
+
+/// A time of the ensemble's clock, which this client has requested at a known moment.
+#[derive(Debug, Clone, Copy)]
+struct EnsembleTime {
+    time: SystemTime,
+    requested_at: Instant,
+}
+
+impl EnsembleTime {
+    /// The latest time that the ensemble's clock can show now.
+    fn latest_now(self) -> SystemTime {
+        // A Stat has only whole milliseconds.
+        self.time + Duration::from_millis(1) + (now() - self.requested_at)
     }
 }
 
@@ -248,15 +269,16 @@ impl TimeLease {
         let mut reads = Vec::new();
         for directory in directories {
             let path = child_path(directory, LEASE_HOLDER);
-            reads.push(zk.get(path).optional().into_future());
+            let get = zk.get(path);
+            reads.push(async move { get.optional().await });
         }
-        let nodes = join_all(reads).await;
+        let nodes: Vec<_> = pipeline(reads).collect().await;
 
         let mut free = Vec::new();
         let mut result = Ok(None);
         for (directory, node) in directories.iter().zip(nodes) {
             let node = node.map_err(Error::from);
-            match node.and_then(|node| self.reserved_until(node.as_ref())) {
+            match node.and_then(|node| self.reserved_until(node.as_ref(), wall_clock_now())) {
                 Ok(Some(end)) => free.push((end, directory)),
                 Ok(None) => {}
                 Err(error) => {
@@ -281,10 +303,10 @@ impl TimeLease {
     }
 
     /// Returns the time until which the record reserves the lease for this client. Returns the Unix
-    /// epoch if the lease is free, and `None` if another client has it.
-    fn reserved_until(&self, node: Option<&Node>) -> Result<Option<SystemTime>> {
+    /// epoch if the lease is free at the time `clock`, and `None` if another client has it.
+    fn reserved_until(&self, node: Option<&Node>, clock: SystemTime) -> Result<Option<SystemTime>> {
         match node.map(LeaseRecord::from_node).transpose()? {
-            Some(record) if !record.is_free(&self.id, wall_clock_now())? => Ok(None),
+            Some(record) if !record.is_free(&self.id, clock)? => Ok(None),
             Some(record) if record.holder == self.id => record.end_time().map(Some),
             _ => Ok(Some(SystemTime::UNIX_EPOCH)),
         }
@@ -298,26 +320,50 @@ impl TimeLease {
         reserved_until: SystemTime,
     ) -> Result<Option<TimeLeaseGuard>> {
         let path = child_path(directory, LEASE_HOLDER);
-        let is_reserved = || wall_clock_now() + self.options.skew < reserved_until;
-        if is_reserved() {
-            let renew = || self.try_write_record(zk, &path, None);
-            let guard = repeat(zk, renew).await?;
-            // After the old end, kazoo may have read the old record and may overwrite the new one.
-            if guard.is_some() && is_reserved() {
-                return Ok(guard);
-            }
+        let renewed = self.renew(zk, &path, reserved_until).await?;
+        if renewed.is_some() {
+            return Ok(renewed);
         }
 
         let options = LockOptions::default().layout(Layout::Kazoo).data(&*self.id);
-        let lock_queue = LockQueue::new(zk, directory, options.parents(Parents::Persistent));
+        let lock_queue = LockQueue::new(zk, directory, options);
+        let requested_at = now();
         let lock = lock_queue.try_acquire(LockKind::Lock).await?;
         let Some(lock) = lock else {
             return Ok(None);
         };
-        let write = || self.try_write_record(zk, &path, Some(lock.term()));
+        let time = from_unix_ms(lock.first_node().stat().ctime);
+        let ensemble = EnsembleTime { time, requested_at };
+        let write = || self.try_write_record(zk, &path, ensemble, Some(lock.term()));
         let written = repeat(zk, write).await;
         lock.release().await?;
         written
+    }
+
+    /// Renews a lease that this client still has. Returns `None` if that needs the lock.
+    async fn renew(
+        &self,
+        zk: &SessionRef,
+        path: &str,
+        reserved_until: SystemTime,
+    ) -> Result<Option<TimeLeaseGuard>> {
+        let is_reserved_at = |clock: SystemTime| clock + self.options.skew < reserved_until;
+        if !is_reserved_at(wall_clock_now()) {
+            return Ok(None);
+        }
+        let requested_at = now();
+        let time = match zk.read_clock_ms().await {
+            // The servers refuse a marker. The znode of the lock shows the time too.
+            Err(error) if matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::QuotaExceeded) => {
+                return Ok(None);
+            }
+            time_ms => from_unix_ms(time_ms?),
+        };
+        let ensemble = EnsembleTime { time, requested_at };
+        let guard = repeat(zk, || self.try_write_record(zk, path, ensemble, None)).await?;
+        // After the old end, kazoo may have read the old record and may overwrite the new one.
+        let later_clock = wall_clock_now().max(ensemble.latest_now());
+        Ok(guard.filter(|_| is_reserved_at(later_clock)))
     }
 
     /// Writes the record. Returns `None` if another client has the lease or may have the lock.
@@ -326,16 +372,19 @@ impl TimeLease {
         &self,
         zk: &SessionRef,
         path: &str,
+        ensemble: EnsembleTime,
         lock: Option<&Term>,
     ) -> Result<Attempt<Option<TimeLeaseGuard>>> {
         let old = zk.get(path).optional().await?;
-        let reserved_until = match self.reserved_until(old.as_ref())? {
+        let earlier_clock = wall_clock_now().min(ensemble.time);
+        let reserved_until = match self.reserved_until(old.as_ref(), earlier_clock)? {
             Some(end) if lock.is_some() || wall_clock_now() < end => end,
             _ => return Ok(Attempt::Done(None)),
         };
 
         let end = FixedDeadline::after(self.duration);
-        let end_for_others = end.time_of_day() + self.options.skew;
+        let ensemble_end = ensemble.latest_now() + self.duration;
+        let end_for_others = end.time_of_day().max(ensemble_end) + self.options.skew;
         let record = LeaseRecord::new(&self.id, end_for_others);
         let json = match &old {
             // An earlier guard of this client may end later than this one.
@@ -404,7 +453,7 @@ impl TimeLease {
         loop {
             let (_, watch) = zk.exists(term.path()).watched().await?;
             let node = zk.get(term.path()).optional().await?;
-            if self.reserved_until(node.as_ref())? < Some(end) {
+            if self.reserved_until(node.as_ref(), wall_clock_now())? < Some(end) {
                 term.end(LossReason::Removed);
                 return Ok(());
             }

@@ -11,11 +11,11 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use zk_client::Handle;
 
-use super::guard_stream::{GuardOffer, Member, WorkEnd, WorkReport, spawn_member};
+use super::guard_stream::{GuardOffer, Member, WorkReport, spawn_member};
 use crate::error::Result;
 use crate::guard::term::Recall;
 use crate::handler::{
-    AttemptEnd, GuardedHandler, HandlerGuard, JobError, Shutdown, release_after_handler,
+    GuardedHandler, HandlerGuard, JobError, Shutdown, WorkEnd, release_after_handler,
 };
 use crate::support::clock::now;
 
@@ -75,17 +75,12 @@ async fn release_after_end(
     let started_at = now();
     let (attempt_end, held) = handler.wait_for_end(shutdown).await;
     let run_time = now() - started_at;
-    let end = match &attempt_end {
-        AttemptEnd::Failed(error) if !error.is_snooze() => WorkEnd::Failed,
-        AttemptEnd::Done | AttemptEnd::Failed(_) => WorkEnd::Finished,
-        AttemptEnd::Lost(lost) => WorkEnd::from(&lost.reason),
-        AttemptEnd::Interrupted => WorkEnd::Lost,
-    };
+    let end = WorkEnd::from(&attempt_end);
     // After a recall, the member no longer waits for the report.
     let _is_awaited = report.send(WorkReport { end, run_time });
-    // The guard is kept for the delay, because the division may move work without a holder.
-    if let AttemptEnd::Failed(error) = attempt_end
-        && let Some(delay) = error.advice.delay()
+    // `WorkKind::Assigned` says why the guard is kept for this delay.
+    if let WorkEnd::Failed(advice) = end
+        && let Some(delay) = advice.delay()
     {
         let _stopping = timeout(delay, held.term().stopping()).await;
     }

@@ -6,6 +6,7 @@ mod guard_stream;
 mod lease;
 mod member_handlers;
 mod member_record;
+mod partition_view;
 mod partitioner;
 mod pool;
 mod pool_division;
@@ -16,6 +17,7 @@ mod two_phase_commit;
 mod worker_group;
 
 pub use lease::{TimeLease, TimeLeaseGuard, TimeLeaseOptions};
+pub use partition_view::PartitionView;
 pub use partitioner::{PartitionGuard, Partitioner, PartitionerOptions, Partitions};
 pub use pool::{TaskPool, TaskPoolOptions, Tasks};
 pub use pool_status::TaskStatus;

@@ -26,7 +26,7 @@ use zk_client::__private::AclRule;
 use zk_client::{AsHandle, Handle};
 
 use super::assignment::{assign_evenly, assign_round_robin};
-use super::declines::FailureCounter;
+use super::declines::DeclineSender;
 use super::guard_stream::{GuardSender, Member, guard_stream, stream_guards};
 use super::member_handlers::run_handlers;
 use super::member_record::ItemsDigest;
@@ -41,6 +41,11 @@ use crate::lock::options::LockOptions;
 use crate::resource::Resource;
 use crate::support::arguments::{check_name, check_path};
 use crate::support::options::options;
+
+/// The directory of the members.
+pub(super) const PARTY_NODE: &str = "party";
+/// The directory of the items' locks.
+pub(super) const LOCKS_NODE: &str = "locks";
 
 /// How often a member repeats its warning about different items.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -66,6 +71,7 @@ options! {
 /// most one. If a member is added or removed, most items stay with their member.
 ///
 /// The set is fixed. For a set that changes, use a [`TaskPool`](crate::TaskPool).
+/// A [`PartitionView`](crate::PartitionView) shows which member has an item.
 /// [The guide](crate::guide::tasks#partitions) shows how to use a partitioner.
 ///
 /// ```
@@ -131,7 +137,7 @@ options! {
 /// # Znodes
 /// ```text
 /// <path>/party/<id>     ephemeral; a member
-/// <path>/locks/<item>   the Mutex of an item
+/// <path>/locks/<item>   the Mutex of an item; by default, the data of a contender is its id
 /// ```
 ///
 /// # Cost
@@ -240,7 +246,7 @@ impl Partitioner {
             check_name("item", item)?;
         }
         let digest = ItemsDigest::new(&self.items);
-        let party = child_path(&self.path, "party");
+        let party = child_path(&self.path, PARTY_NODE);
         Ok(PartitionerMember {
             partitioner: self.clone(),
             digest,
@@ -378,7 +384,7 @@ impl PartitionerMember {
         let items: Vec<_> = recipe.items.iter().map(String::as_str).collect();
         let members: Vec<_> = members.iter().map(String::as_str).collect();
         let declines = self.group.declines().await;
-        let owners = if recipe.options.lock.layout == Layout::Kazoo {
+        let owners = if recipe.options.lock.effective_layout() == Layout::Kazoo {
             assign_round_robin(&items, &members)
         } else {
             assign_evenly(&items, &members, &[]).await
@@ -389,15 +395,26 @@ impl PartitionerMember {
             if worker != Some(self.group.id()) {
                 self.contenders.remove(item);
             } else if !self.contenders.contains_key(item) {
-                let directory = child_path(&child_path(&recipe.path, "locks"), item);
-                let queue = LockQueue::new(&recipe.zk, directory, recipe.options.lock.clone())
+                let directory = child_path(&child_path(&recipe.path, LOCKS_NODE), item);
+                let queue = LockQueue::new(&recipe.zk, directory, self.lock_options())
+                    .at_depth(2)
                     .for_resource(Resource::Item);
-                let counter = self.group.failure_counter(item, &declines);
-                let contender = contend_for_item(queue, item.into(), counter, Arc::clone(sender));
+                let decline_sender = self.group.decline_sender(item, &declines);
+                let contender =
+                    contend_for_item(queue, item.into(), decline_sender, Arc::clone(sender));
                 let task = AbortOnDropHandle::new(tokio::spawn(contender));
                 self.contenders.insert(item.to_owned(), task);
             }
             consume_budget().await;
+        }
+    }
+
+    /// The member's id in its contenders tells apart the members that share a session.
+    fn lock_options(&self) -> LockOptions {
+        let options = self.partitioner.options.lock.clone();
+        match options.data.is_empty() {
+            true => options.data(self.group.id()),
+            false => options,
         }
     }
 }
@@ -406,7 +423,7 @@ impl PartitionerMember {
 async fn contend_for_item(
     queue: LockQueue,
     item: String,
-    counter: Option<FailureCounter>,
+    declines: Option<DeclineSender>,
     sender: Arc<GuardSender<PartitionGuard>>,
 ) {
     let attempt = || async {
@@ -414,5 +431,5 @@ async fn contend_for_item(
         let guard = PartitionGuard(lock, item.clone());
         Ok(sender.offer_until_end(guard).await)
     };
-    sender.repeat(&queue.directory, counter, attempt).await;
+    sender.repeat(&queue.directory, declines, attempt).await;
 }

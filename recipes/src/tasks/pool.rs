@@ -13,8 +13,8 @@
 
 use std::time::Duration;
 
-use serde_json::json;
-use zk_client::__private::AclRule;
+use serde_json::{Value, json};
+use zk_client::__private::{AclRule, decode_json};
 use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, Txn, TxnResult};
 
 use super::guard_stream::{guard_stream, stream_guards};
@@ -142,9 +142,8 @@ impl TaskPool {
     /// Adds a task or replaces the task with the same name. A replaced task starts again from the
     /// last saved position. All other tasks continue on their workers.
     ///
-    /// This replaces the whole task. It resumes a paused task, and creates a removed task again
-    /// without its position. So a member that called this at each start would undo the changes of
-    /// an operator.
+    /// A paused task stays paused until [`resume`](Self::resume). A removed task is created again
+    /// without its position, so a member that called this at each start would undo a removal.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if `name` is not the name of a znode. [`Error::Client`] if a
@@ -156,7 +155,10 @@ impl TaskPool {
         let json = serde_json::to_vec(task).map_err(CodecError::new)?;
         let replace = |old: Option<&Node>| {
             // Data that is no JSON object has no fields to keep.
-            let merged = old.and_then(|old| set_fields(&old.data, task).ok());
+            let merged = old.and_then(|old| {
+                let paused = task.paused || has_pause(&old.data);
+                set_fields(&old.data, &task.clone().paused(paused)).ok()
+            });
             Ok(Some(merged.unwrap_or_else(|| json.clone())))
         };
         self.update_task(name, replace).await.map(drop)
@@ -366,6 +368,12 @@ impl TaskPool {
         LockQueue::new(&self.zk, directory, self.options.lock.clone().data(id))
             .for_resource(Resource::Task)
     }
+}
+
+/// Whether a stored task is paused, also if its other fields cannot be decoded.
+fn has_pause(data: &[u8]) -> bool {
+    let json = decode_json::<Value>(data);
+    json.is_ok_and(|json| json.get("paused") == Some(&Value::Bool(true)))
 }
 
 guard_stream! {

@@ -29,12 +29,13 @@ use zk_client::Stat;
 
 use super::TaskPool;
 use super::declines::Declines;
-use super::guard_stream::{GuardSender, LastRestart, Member, WorkReport};
+use super::guard_stream::{GuardSender, Member, WorkReport};
 use super::pool_division::PoolDivision;
 use super::task::{Standby, Task, TaskGuard, TaskPaths};
 use super::worker_group::WorkerGroup;
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
 use crate::error::{Error, LossReason, Result};
+use crate::handler::{RestartPolicy, WorkKind};
 use crate::layout::LockKind;
 use crate::lock::lock_queue::LockQueue;
 use crate::support::arguments::check_path;
@@ -64,7 +65,7 @@ pub(super) struct PoolMember {
     candidates: BTreeMap<String, CandidateHandle>,
     /// The backoff of each active task that this member has had. A task has no worker during its
     /// backoff, so a division can move it away and back. That must not end the backoff.
-    restarts: BTreeMap<String, Arc<Mutex<Option<LastRestart>>>>,
+    restarts: BTreeMap<String, Arc<Mutex<RestartPolicy>>>,
 }
 
 /// Controls a [`TaskCandidate`]. Dropping this value leaves the election, or recalls the guard.
@@ -282,15 +283,20 @@ impl PoolMember {
             versions: versions.subscribe(),
         };
 
-        let counter = self.group.failure_counter(name, declines);
-        let restart = Arc::clone(self.restarts.entry(name.to_owned()).or_default());
+        let declines = self.group.decline_sender(name, declines);
+        let new_policy = || Arc::new(Mutex::new(RestartPolicy::new(WorkKind::Assigned)));
+        let policy = Arc::clone(
+            self.restarts
+                .entry(name.to_owned())
+                .or_insert_with(new_policy),
+        );
         let sender = Arc::clone(sender);
         let background_task = tokio::spawn(async move {
             let attempt = || candidate.clone().offer_task(&sender);
-            let mut restart = restart.lock().await;
+            let mut policy = policy.lock().await;
             let path = &candidate.paths.task;
             sender
-                .repeat_after(&mut restart, path, counter, attempt)
+                .repeat_with(&mut policy, path, declines, attempt)
                 .await;
         });
         CandidateHandle {

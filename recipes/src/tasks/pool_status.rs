@@ -3,8 +3,10 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::future::join3;
+use futures::{StreamExt, TryStreamExt};
 use tracing::warn;
+use zk_client::__private::pipeline;
 use zk_client::ErrorKind;
 
 use super::declines::Declines;
@@ -15,9 +17,6 @@ use crate::error::Result;
 use crate::fencing_token::FencingToken;
 use crate::layout::{Layout, child_path, is_reserved_name};
 use crate::support::arguments::check_path;
-
-/// Number of tasks that [`TaskPool::status`] reads at the same time.
-const CONCURRENT_READS_MAX: usize = 32;
 
 /// A task and the members that work on it or stand by.
 ///
@@ -56,6 +55,8 @@ struct ElectedTask {
 impl TaskPool {
     /// Reads all tasks and their members. Leaves out a task that this client cannot read.
     ///
+    /// The call sends four requests for each task, and takes two round trips for 256 tasks.
+    ///
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
     pub async fn status(&self) -> Result<Vec<TaskStatus>> {
@@ -70,8 +71,7 @@ impl TaskPool {
                 status => status,
             }
         });
-        let tasks = stream::iter(reads).buffered(CONCURRENT_READS_MAX);
-        let tasks = tasks.try_collect::<Vec<_>>().await?;
+        let tasks = pipeline(reads).try_collect::<Vec<_>>().await?;
         let tasks: Vec<_> = tasks.into_iter().flatten().collect();
 
         let mut statuses: Vec<_> = tasks.iter().map(|task| task.status.clone()).collect();
@@ -97,16 +97,20 @@ impl TaskPool {
     }
 
     async fn read_elected_task(&self, name: &str) -> Result<Option<ElectedTask>> {
-        let Some(task) = self.task(name).await? else {
+        let paths = self.task_paths(name);
+        let election = self.election(paths.workers, "");
+        let progress = self.zk.get(paths.progress).optional();
+        let (task, progress, candidates) =
+            join3(self.task(name), progress, election.participants()).await;
+        let Some(task) = task? else {
             return Ok(None);
         };
-        let paths = self.task_paths(name);
-        let progress = self.zk.get(&*paths.progress).optional().await?;
+        let progress = progress?;
         let saved = progress
             .as_ref()
             .map(|node| UNIX_EPOCH + Duration::from_millis(node.stat.mtime.unsigned_abs()));
 
-        let candidates = self.election(paths.workers, "").participants().await?;
+        let candidates = candidates?;
         let worker = candidates.first();
         let status = TaskStatus {
             name: name.to_owned(),
@@ -150,16 +154,16 @@ impl TaskPool {
     /// Returns the ids of the live members in order, and their declines.
     async fn read_members(&self) -> Result<(Vec<String>, Declines)> {
         let directory = self.subdirectory_path("members");
-        let has_kazoo_layout = self.options.lock.layout == Layout::Kazoo;
-        // The client sends all reads at once.
-        let mut reads = Vec::new();
-        for name in self.list_names("members").await? {
-            reads.push((self.zk.get(child_path(&directory, &name)).optional(), name));
-        }
+        let has_kazoo_layout = self.options.lock.effective_layout() == Layout::Kazoo;
+        let read = |name: String| {
+            let node = self.zk.get(child_path(&directory, &name)).optional();
+            async move { (node.await, name) }
+        };
+        let mut reads = pipeline(self.list_names("members").await?.into_iter().map(read));
         let mut ids = Vec::new();
         let mut declines = Declines::default();
-        for (read, name) in reads {
-            if let Some(node) = read.await?.filter(|node| node.stat.ephemeral_owner != 0) {
+        while let Some((node, name)) = reads.next().await {
+            if let Some(node) = node?.filter(|node| node.stat.ephemeral_owner != 0) {
                 declines.add_member(&name, &node.data).await;
                 ids.push(member_id(&name, has_kazoo_layout).to_owned());
             }

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 use tracing::{Span, info_span, warn};
+use zk_client::__private::decode_json;
 use zk_client::{Handle, IntoData, Stat, Txn};
 use zk_proto::path::parent_of;
 
@@ -79,7 +80,8 @@ impl Task {
         self
     }
 
-    /// Sets whether the task is paused.
+    /// Sets whether [`publish`](crate::TaskPool::publish) pauses the task. With `false`, a stored
+    /// task keeps its state.
     #[must_use]
     pub const fn paused(mut self, paused: bool) -> Self {
         self.paused = paused;
@@ -88,7 +90,7 @@ impl Task {
 
     /// Decodes the data of a task's znode.
     pub(super) fn from_json(path: &str, data: &[u8]) -> Option<Self> {
-        match serde_json::from_slice(data) {
+        match decode_json(data) {
             Ok(task) => Some(task),
             Err(error) => {
                 warn!(path, %error, "ignoring a task that cannot be read");

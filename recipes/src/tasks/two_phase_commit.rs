@@ -19,11 +19,13 @@
 //! that stands by.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::future::{join, try_join3};
+use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -32,15 +34,15 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::warn;
-use zk_client::__private::AclRule;
+use zk_client::__private::{AclRule, pipeline};
 use zk_client::{AsHandle, Bytes, CodecError, ErrorKind, Handle, IntoData, Node};
 
-use super::declines::FAILURES_BEFORE_HANDOVER;
 use super::guard_stream::{GuardSender, Member, WorkReport, guard_stream, stream_guards};
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
 use crate::error::{Error, LossReason, Result, is_write_conflict};
 use crate::guard::held_nodes::HeldNodes;
 use crate::guard::term::{Recall, RecallTermOnDrop, Term};
+use crate::handler::FAILURES_BEFORE_HANDOVER;
 use crate::layout::json::set_fields;
 use crate::layout::{LockKind, child_path};
 use crate::lock::lock_queue::LockQueue;
@@ -152,6 +154,8 @@ pub enum Decision {
 /// The servers delete a proposal after all sites are done.
 ///
 /// # Cost
+/// A decision takes about ten round trips in a row, for up to 256 sites.
+///
 /// Only the proposer watches the votes. Each client of a site watches the site's inbox, even while
 /// it stands by. It also watches the proposals on which it has voted.
 ///
@@ -247,6 +251,10 @@ impl TwoPhaseCommit {
             if let Ok(change) = tokio::time::timeout_at(deadline, changes.next()).await {
                 change.ok_or(Error::Stopped)??;
             }
+            // The next reads show all changes whose events have arrived.
+            while let Some(change) = changes.next().now_or_never() {
+                change.ok_or(Error::Stopped)??;
+            }
         }
     }
 
@@ -304,27 +312,39 @@ impl TwoPhaseCommit {
 
         let path = self.proposal_path(id);
         let json = serde_json::to_vec(record).map_err(CodecError::new)?;
-        let zk = self.zk.with_derived_acl().await?;
-        let mut txn = zk.txn().op(zk.create(&path, json).container());
-        for site in &record.sites {
-            let inbox = self.inbox_path(site);
-            match self.zk.exists(&inbox).await? {
-                None => self.zk.ensure(&inbox).await?,
-                Some(stat)
-                    if stat.num_children.unsigned_abs() < self.options.max_pending_proposals => {}
-                Some(_) => {
-                    warn!(path = inbox, "aborting a change: the inbox is full");
-                    return Ok(false);
-                }
-            }
-            txn = txn.create(child_path(&path, site), "");
-            txn = txn.create(child_path(&inbox, id), "");
+        let inboxes = Vec::from_iter(record.sites.iter().map(|site| self.prepare_inbox(site)));
+        let (zk, has_room, ()) = try_join3(
+            self.zk.with_derived_acl().err_into(),
+            pipeline(inboxes).try_all(ready),
+            self.zk.ensure(child_path(&self.path, "txns")).err_into(),
+        )
+        .await?;
+        if !has_room {
+            return Ok(false);
         }
 
-        self.zk.ensure(child_path(&self.path, "txns")).await?;
+        let mut txn = zk.txn().op(zk.create(&path, json).container());
+        for site in &record.sites {
+            txn = txn.create(child_path(&path, site), "");
+            txn = txn.create(child_path(&self.inbox_path(site), id), "");
+        }
         // A plain retry could create the proposal again after the sites have finished it.
         txn.commit_once().await?;
         Ok(true)
+    }
+
+    /// Creates the inbox of a site if it is missing. Returns `false` if it is full.
+    async fn prepare_inbox(&self, site: &str) -> Result<bool> {
+        let inbox = self.inbox_path(site);
+        let Some(stat) = self.zk.exists(&inbox).await? else {
+            self.zk.ensure(&inbox).await?;
+            return Ok(true);
+        };
+        let has_room = stat.num_children.unsigned_abs() < self.options.max_pending_proposals;
+        if !has_room {
+            warn!(path = inbox, "aborting a change: the inbox is full");
+        }
+        Ok(has_room)
     }
 
     /// Returns the decision. If the votes allow a decision and there is none yet, this makes it. If
@@ -339,11 +359,12 @@ impl TwoPhaseCommit {
                 return Ok(record.decision);
             }
 
-            let mut votes = Vec::new();
-            for site in &record.sites {
-                let vote = zk.get(child_path(&path, site)).optional().await?;
-                votes.push(vote.map(|node| node.data).unwrap_or_default());
-            }
+            let read_vote = |site: String| {
+                let vote = zk.get(child_path(&path, &site)).optional();
+                vote.map_ok(|node| node.map(|node| node.data).unwrap_or_default())
+            };
+            let votes = pipeline(record.sites.into_iter().map(read_vote));
+            let votes: Vec<_> = votes.try_collect().await?;
             let decision = if votes.iter().all(|vote| vote == VOTE_YES) {
                 Decision::Commit
             } else if is_timed_out || votes.iter().any(|vote| vote == VOTE_NO) {
@@ -658,10 +679,11 @@ impl SiteLeader {
         let SiteVoter { commit, site, .. } = &self.voter;
         let zk = &commit.zk;
         let path = commit.proposal_path(id);
-        // If this read fails, return its error only after `should_resign`. A client on standby may
+        // If a read fails, return its error only after `should_resign`. A client on standby may
         // have the permissions that this client lacks, so a failing read must lead to a handover
         // too.
-        let vote = zk.exists(child_path(&path, site)).await;
+        let vote = zk.exists(child_path(&path, site)).into_future();
+        let (vote, node) = join(vote, zk.get(&path).into_future()).await;
         if vote == Ok(None) {
             let entry = child_path(&commit.inbox_path(site), id);
             if zk.exists(&entry).await?.is_some() {
@@ -681,7 +703,7 @@ impl SiteLeader {
         }
 
         vote?;
-        let record = ProposalRecord::from_node(&zk.get(&path).await?)?;
+        let record = ProposalRecord::from_node(&node?)?;
         let dropped = CancellationToken::new();
         let proposal = Proposal {
             commit: commit.clone(),

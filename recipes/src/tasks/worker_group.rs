@@ -9,9 +9,9 @@ use std::time::Duration;
 use rand::RngExt;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
-use zk_client::Handle;
+use zk_client::{Handle, RetryPolicy};
 
-use super::declines::{Declines, FailureCounter, WAITING_DECLINES_MAX, publish_declines};
+use super::declines::{DeclineSender, Declines, WAITING_DECLINES_MAX, publish_declines};
 use super::member_record::{ItemsDigest, MemberRecord};
 use crate::cache::znode_cache::{CacheOptions, CacheScope, ZnodeCache};
 use crate::error::Result;
@@ -47,7 +47,7 @@ impl WorkerGroup {
             check_duration("settle", settle)?;
         }
 
-        let has_kazoo_layout = lock.layout == Layout::Kazoo;
+        let has_kazoo_layout = lock.effective_layout() == Layout::Kazoo;
         let name = if has_kazoo_layout {
             format!("{:032x}-{id}", rng().random::<u128>())
         } else {
@@ -56,7 +56,9 @@ impl WorkerGroup {
         let spec = NodeSpec {
             zk: lock.apply_acl(zk),
             path: child_path(&directory, &name),
-            parents: lock.parents,
+            parents: lock.parent_rule(2),
+            backoff: RetryPolicy::default(),
+            is_member: true,
             on_conflict: ConflictPolicy::Replace,
         };
         let record = MemberRecord {
@@ -102,19 +104,11 @@ impl WorkerGroup {
 
     /// Returns `None` in kazoo's layout. Its members ignore declines, so declined work could be
     /// left without a worker.
-    pub(super) fn failure_counter(
-        &self,
-        work: &str,
-        declines: &Declines,
-    ) -> Option<FailureCounter> {
+    pub(super) fn decline_sender(&self, work: &str, declines: &Declines) -> Option<DeclineSender> {
         if self.has_kazoo_layout {
             return None;
         }
-        Some(FailureCounter::new(
-            work,
-            declines,
-            self.failed_work.clone(),
-        ))
+        Some(DeclineSender::new(work, declines, self.failed_work.clone()))
     }
 
     pub(super) fn id(&self) -> &str {

@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use zk_client::__private::ValueNode;
-use zk_client::{AsHandle, BigEndian, Codec, ErrorKind, Handle, Json, Node};
+use zk_client::{AsHandle, BigEndian, Codec, CodecError, ErrorKind, Handle, Json, Node};
 
 use crate::error::Result;
 use crate::support::arguments::invalid_argument;
@@ -19,9 +19,12 @@ use crate::support::options::options;
 use crate::support::stale_reads::sync_unless_read_only;
 
 /// A value that many clients change. Each change applies to the newest value, so no change is lost.
-/// Each change is applied exactly once, even if its reply is lost. A change writes only the fields
-/// that `T` has, so it deletes the fields that only another version of the program knows. [The
-/// guide](crate::guide::values#change-a-value-without-a-lock) shows how to keep them.
+/// Each change is applied exactly once, even if its reply is lost.
+/// [The guide](crate::guide::values#change-a-value-without-a-lock) shows how to use it.
+///
+/// [`update`](Self::update) and [`compare_and_set`](Self::compare_and_set)
+/// [keep the fields](Json#updates) that only another version of the program knows.
+/// [`set`](Self::set) replaces the whole value.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -66,7 +69,7 @@ use crate::support::stale_reads::sync_unless_read_only;
 /// # Compatibility
 /// With [`Raw`](zk_client::Raw), the value is compatible with Curator's `DistributedAtomicValue`.
 /// With [`BigEndian`], it is compatible with Curator's `DistributedAtomicInteger` and
-/// `DistributedAtomicLong`.
+/// `DistributedAtomicLong`. Curator's counters wrap around, whereas `add` fails here.
 #[derive(Debug)]
 pub struct AtomicValue<T, C = Json> {
     zk: Handle,
@@ -149,7 +152,7 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
         self.decode(node_data(node.as_ref()))
     }
 
-    /// Replaces the value without checking the old value.
+    /// Replaces the whole value, with the fields that `T` does not know, whatever it was.
     ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the value cannot be encoded.
@@ -171,7 +174,7 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
             if current.as_ref() != expected {
                 return Ok((None, false));
             }
-            let data = self.codec.encode(value)?;
+            let data = self.encode_update(node, value)?;
             Ok((Some(data), true))
         };
         self.value_node.update(change).await
@@ -181,22 +184,31 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
     /// writes first, this calls `change` again with the other client's value.
     ///
     /// # Errors
-    /// As [`get`](Self::get). The outcome is [unknown](zk_client::Outcome::Unknown) only if the
-    /// session ends before a server has replied, or if a reply is lost and the ACLs forbid the
-    /// [marker](crate::guide::acls#markers) by which the client would find out.
+    /// As [`get`](Self::get), or [`Error::Codec`](crate::Error::Codec) if the codec
+    /// [refuses the new value](Codec::encode_update). The outcome is
+    /// [unknown](zk_client::Outcome::Unknown) only if the session ends before a server has replied,
+    /// or if a reply is lost and the ACLs forbid the [marker](crate::guide::acls#markers) by which
+    /// the client would find out.
     ///
     /// # Cancel safety
     /// If you drop the future, the value may have changed.
     pub async fn update(&self, mut change: impl FnMut(Option<T>) -> T) -> Result<T> {
         let change = |node: Option<&Node>| {
             let value = change(self.decode(node_data(node))?);
-            Ok((Some(self.codec.encode(&value)?), value))
+            Ok((Some(self.encode_update(node, &value)?), value))
         };
         self.value_node.update(change).await
     }
 
-    /// Adds to a counter of the size of `T`.
-    async fn add_up_to(&self, number: i64, sum_max: Option<i64>) -> Result<i64> {
+    fn encode_update(&self, old: Option<&Node>, value: &T) -> Result<Bytes, CodecError> {
+        match old {
+            Some(old) => self.codec.encode_update(&old.data, value),
+            None => self.codec.encode(value),
+        }
+    }
+
+    /// Adds to a counter of the size of `T`. An error calls the number `name`.
+    async fn add_up_to(&self, name: &'static str, number: i64, sum_max: i64) -> Result<i64> {
         let is_32_bit = size_of::<T>() == 4;
         let error = match self.value_node.add(number, is_32_bit, sum_max).await {
             Ok(sum) => return Ok(sum),
@@ -204,12 +216,10 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
         };
 
         if matches!(error.kind(), ErrorKind::BadArguments(_)) {
-            // Either the data is no counter, which this read reports, or the sum is too high.
+            // Either the data is no counter, which this read reports, or the sum is out of range.
             self.get().await?;
-            if sum_max.is_some() {
-                let expected = "that the counter has as many left";
-                return Err(invalid_argument("count", number, expected));
-            }
+            let expected = "a number with which the counter does not overflow";
+            return Err(invalid_argument(name, number, expected));
         }
         Err(error.into())
     }
@@ -225,23 +235,25 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
 }
 
 impl AtomicInteger {
-    /// Adds a number and returns the sum, which wraps around as in Curator.
+    /// Adds a number and returns the sum.
     ///
     /// # Errors
-    /// As [`update`](Self::update).
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) if the counter would overflow.
+    /// Otherwise as [`update`](Self::update).
     pub async fn add(&self, number: i32) -> Result<i32> {
-        let sum = self.add_up_to(number.into(), None).await?;
+        let sum = self.add_up_to("number", number.into(), i64::MAX).await?;
         Ok(i32::try_from(sum).expect("the counter has 32 bits"))
     }
 }
 
 impl AtomicLong {
-    /// Adds a number and returns the sum, which wraps around as in Curator.
+    /// Adds a number and returns the sum.
     ///
     /// # Errors
-    /// As [`update`](Self::update).
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) if the counter would overflow.
+    /// Otherwise as [`update`](Self::update).
     pub async fn add(&self, number: i64) -> Result<i64> {
-        self.add_up_to(number, None).await
+        self.add_up_to("number", number, i64::MAX).await
     }
 
     /// Reserves the numbers that the next `count` calls of `add(1)` would return.
@@ -250,7 +262,7 @@ impl AtomicLong {
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) if the counter would overflow.
     /// Otherwise as [`update`](Self::update).
     pub async fn reserve(&self, count: u32) -> Result<Range<i64>> {
-        let last = self.add_up_to(count.into(), Some(i64::MAX - 1)).await?;
+        let last = self.add_up_to("count", count.into(), i64::MAX - 1).await?;
         Ok(last + 1 - i64::from(count)..last + 1)
     }
 }

@@ -11,7 +11,8 @@ use std::slice;
 use std::time::Duration;
 
 use rand::seq::IteratorRandom;
-use zk_client::{AsHandle, ErrorKind, Handle, Parents, SessionRef};
+use zk_client::__private::LeafKind;
+use zk_client::{AsHandle, ErrorKind, Handle, SessionRef};
 
 use crate::error::Result;
 use crate::guard::guard;
@@ -19,8 +20,9 @@ use crate::guard::held_nodes::HeldNodes;
 use crate::layout::child_path;
 use crate::lock::lock_queue::{list_children, wait_for_children};
 use crate::resource::Resource;
-use crate::support::attempts::{in_session, while_connected, with_timeout};
+use crate::support::attempts::{in_session, wait_or_try_once, while_connected};
 use crate::support::environment::rng;
+use crate::support::parents::ParentRule;
 
 /// Leases numbers from 0 to 1023 to clients. They are useful for ids that contain a worker number,
 /// such as Snowflake ids. Two clients never have the same number at the same time.
@@ -101,21 +103,23 @@ impl WorkerIds {
     }
 
     /// Waits for a number, but at most for `timeout`. Returns `None` if that time has passed.
+    /// With a timeout of zero, this tries once.
     ///
     /// # Errors
     /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
     /// connection. Otherwise as [`acquire`](Self::acquire).
     pub async fn acquire_timeout(&self, timeout: Duration) -> Result<Option<WorkerId>> {
-        with_timeout(&self.zk, timeout, self.acquire()).await
+        wait_or_try_once(&self.zk, timeout, self.acquire(), self.try_acquire()).await
     }
 
     /// Tries free numbers until the client gets one. Returns `None` if all are taken.
     async fn claim_free_id(&self, session: &SessionRef) -> Result<Option<WorkerId>> {
         while let Some(id) = self.choose_free_id(session).await? {
+            let acl = session.read_leaf_acl(&self.path, LeafKind::Member).await?;
             let create = session.create(child_path(&self.path, &id.to_string()), "");
-            let create = create.ephemeral().parents(Parents::Container);
+            let create = ParentRule::OWN_CONTAINER.apply(create.ephemeral().acl(&*acl));
             let node = create.owned().into_future();
-            match HeldNodes::with_fence_marker(Resource::WorkerId, session, node).await {
+            match HeldNodes::with_fence_marker(Resource::WorkerId, session, node, None).await {
                 Ok(held) if held.term().is_held() => return Ok(Some(WorkerId(held, id))),
                 Err(error) if error.kind() != ErrorKind::NodeExists => return Err(error.into()),
                 // Another client was faster, or the term has already ended.

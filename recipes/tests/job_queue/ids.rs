@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::SystemTime;
 
+use serde_json::Value;
 use zk_recipes::JobId;
 
 use super::*;
@@ -41,18 +42,26 @@ async fn a_job_keeps_its_id_through_all_moves() {
         r#"{"args":1,"id":17}"#.to_owned(),
         r#"{"args":1,"id":"../a/\u0000"}"#.to_owned(),
         r#"{"id":{"order":7},"args":1}"#.to_owned(),
+        r#"{"args":1,"id":17}"#.to_owned(),
         format!(r#"{{"args":1,"id":"{CHOSEN}"}}"#),
+        format!(r#"{{"args":1,"id":"{}"}}"#, "A".repeat(32)),
     ] {
-        let create = zk.create("/jobs/ready/qn-", data);
+        let create = zk.create("/jobs/ready/qn-", &data);
         create.sequential().await.unwrap();
         let id = read_only_job(&jobs, JobState::Ready).await.id;
-        follow_through_all_moves(&zk, &jobs, id).await;
+        let moved = follow_through_all_moves(&zk, &jobs, id).await;
+        let added: Value = serde_json::from_str(&data).unwrap();
+        match added.get("id") {
+            None | Some(Value::Null) => assert_eq!(moved["id"], id.to_string()),
+            Some(chosen) => assert_eq!(&moved["id"], chosen),
+        }
         assert!(ids.insert(id));
     }
     assert!(ids.contains(&CHOSEN.parse().unwrap()));
 }
 
-async fn follow_through_all_moves(zk: &Client, jobs: &JobQueue<u32>, id: JobId) {
+/// Returns the document that the job has as a dead letter.
+async fn follow_through_all_moves(zk: &Client, jobs: &JobQueue<u32>, id: JobId) -> Value {
     let mut worker = TestWorker::start(jobs);
     let snooze = JobError::snooze(Duration::from_millis(1));
     for error in [snooze, "once".into(), "twice".into()] {
@@ -65,14 +74,60 @@ async fn follow_through_all_moves(zk: &Client, jobs: &JobQueue<u32>, id: JobId) 
     assert_eq!(dead.id, id);
     assert!(dead.name.ends_with(&id.to_string()));
     let node = zk.get(format!("/jobs/dead/{}", dead.name)).await.unwrap();
-    let document: serde_json::Value = serde_json::from_slice(&node.data).unwrap();
-    assert_eq!(document.get("id").unwrap(), &id.to_string());
 
     assert_eq!(jobs.retry(id).await, Ok(true));
     let attempt = worker.next_attempt().await;
     assert_eq!(attempt.job.id(), id);
     attempt.finish();
     worker.stop().await;
+    serde_json::from_slice(&node.data).unwrap()
+}
+
+/// Moves the only ready job as a worker of the first format does, which writes no id into a name.
+async fn move_without_id_in_name(zk: &Client, target: &str) {
+    let [name] = zk
+        .children("/jobs/ready")
+        .await
+        .unwrap()
+        .names
+        .try_into()
+        .unwrap();
+    let source = format!("/jobs/ready/{name}");
+    let data = zk.get(&source).await.unwrap().data;
+    zk.ensure(target).await.unwrap();
+    zk.set(target, data).await.unwrap();
+    zk.delete(source).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_job_keeps_its_id_if_a_worker_of_the_first_format_has_moved_it() {
+    let (_server, zk) = start_with_client().await;
+    let jobs = open_jobs(&zk, JobQueueOptions::default());
+    let id = jobs.put(&1).await.unwrap();
+    for (state, target) in [
+        (
+            JobState::Delayed,
+            "/jobs/delayed/9999999999999-00c0ffee00c0ffee",
+        ),
+        (JobState::Dead, "/jobs/dead/1700000000000-00c0ffee00c0ffee"),
+    ] {
+        move_without_id_in_name(&zk, target).await;
+        assert_eq!(read_only_job(&jobs, state).await.id, id);
+        assert_eq!(jobs.retry(id).await, Ok(true));
+        assert_eq!(read_only_job(&jobs, JobState::Ready).await.id, id);
+    }
+
+    move_without_id_in_name(&zk, "/jobs/delayed/0000000000001-00c0ffee00c0ffee").await;
+    run_until(&jobs, [0; 4], |job| match job.id() == id {
+        true => Ok(()),
+        false => Err(JobError::permanent("the mover has changed the id")),
+    })
+    .await;
+
+    let id = jobs.put(&2).await.unwrap();
+    move_without_id_in_name(&zk, "/jobs/dead/1700000000001-00c0ffee00c0ffee").await;
+    assert_eq!(jobs.delete(id).await, Ok(true));
+    assert_eq!(read_counts(&jobs).await, [0; 4]);
 }
 
 #[tokio::test]

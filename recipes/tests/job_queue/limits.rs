@@ -148,7 +148,7 @@ async fn a_job_that_a_worker_may_not_read_or_write_stops_no_other_job() {
 }
 
 #[tokio::test]
-async fn a_producer_needs_only_the_right_to_create_jobs() {
+async fn a_producer_with_a_chosen_acl_needs_only_the_right_to_create_jobs() {
     let (server, zk) = start_with_client().await;
     let jobs = open_jobs(&zk, JobQueueOptions::default());
     jobs.put(&1).await.unwrap();
@@ -160,6 +160,10 @@ async fn a_producer_needs_only_the_right_to_create_jobs() {
     zk.set_acl("/jobs", [Acl::new(Perms::ADMIN, Id::anyone())])
         .await
         .unwrap();
+    let error = jobs.put(&2).await.unwrap_err();
+    assert!(error.to_string().contains("default_acl"), "{error}");
+    let with_acl = |zk: &Client| JobQueue::<u32>::new(&zk.with_acl([Acl::open()]), "/jobs");
+    let jobs = with_acl(&zk);
     jobs.put(&2).await.unwrap();
     jobs.put_after(LONG_DELAY, &3).await.unwrap();
     let (txn, _ids) = jobs.put_in_txn(zk.txn(), &[4]).await.unwrap();
@@ -170,7 +174,7 @@ async fn a_producer_needs_only_the_right_to_create_jobs() {
         let read_only = [Acl::new(Perms::READ, Id::anyone())];
         zk.set_acl(path, read_only).await.unwrap();
     }
-    let jobs = open_jobs(&connect_to(&server).await, JobQueueOptions::default());
+    let jobs = with_acl(&connect_to(&server).await);
     jobs.put_after(LONG_DELAY, &5).await.unwrap();
 }
 

@@ -1,7 +1,10 @@
 //! Job queues. The conformance suite has the rules that all recipes share, and those of a fleet.
 
+mod batches;
+mod foreign_znodes;
 mod ids;
 mod limits;
+mod meta;
 mod operator;
 mod producers;
 mod renewal;

@@ -8,7 +8,9 @@ use zk_recipes::Error;
 use zk_testkit::Direction;
 
 use super::*;
-use crate::common::{connect_to, run_until_blocked, start_direct_and_proxied, start_with_client};
+use crate::common::{
+    ProxiedClient, connect_to, run_until_blocked, start_direct_and_proxied, start_with_client,
+};
 
 #[tokio::test]
 async fn retrying_all_delayed_jobs_takes_the_failed_ones_and_keeps_their_attempts() {
@@ -49,7 +51,7 @@ async fn retrying_all_dead_letters_ends_although_they_die_again() {
 }
 
 #[tokio::test]
-async fn a_call_by_id_reads_no_other_job_and_leaves_a_ready_one() {
+async fn a_call_by_id_reads_no_other_delayed_job() {
     let (_server, zk, client) = start_direct_and_proxied().await;
     let [jobs, producer] = [&client.zk, &zk].map(|zk| open_jobs(zk, JobQueueOptions::default()));
     let mut ids = Vec::new();
@@ -58,12 +60,35 @@ async fn a_call_by_id_reads_no_other_job_and_leaves_a_ready_one() {
     }
     assert_eq!(jobs.delete(ids[10]).await, Ok(true));
     assert_eq!(jobs.retry(ids[20]).await, Ok(true));
+    assert_eq!(jobs.delete(ids[10]).await, Ok(false));
     for id in [ids[10], ids[20]] {
-        assert_eq!(jobs.delete(id).await, Ok(false));
         assert_eq!(jobs.retry(id).await, Ok(false));
     }
     assert_eq!(client.count_requests(OpCode::GET_DATA), 1);
     assert_eq!(read_counts(&jobs).await, [1, 0, 28, 0]);
+}
+
+#[tokio::test]
+async fn a_ready_job_is_deleted_by_its_id_unless_it_is_claimed_or_has_begun() {
+    let (server, zk) = start_with_client().await;
+    let without_pages = ProxiedClient::connect_without_extensions(&server).await;
+    for client in [&zk, &without_pages.zk] {
+        let jobs = open_jobs(client, JobQueueOptions::default());
+        let mut ids = jobs.put_all(&Vec::from_iter(0..300)).await.unwrap();
+        let foreign = zk.create("/jobs/ready/qn-", r#"{"args":300}"#);
+        foreign.sequential().await.unwrap();
+        ids.push(jobs.list(JobState::Ready, 301).await.unwrap()[300].id);
+        zk.ensure("/jobs/running/qn-0000000000").await.unwrap();
+        let crashed = zk.get("/jobs/ready/qn-0000000001").await.unwrap().data;
+        zk.set("/jobs/ready/qn-0000000001", crashed).await.unwrap();
+
+        for (index, is_deleted) in [(0, false), (1, false), (299, true), (300, true)] {
+            assert_eq!(jobs.delete(ids[index]).await, Ok(is_deleted), "{index}");
+        }
+        assert_eq!(jobs.delete(ids[299]).await, Ok(false));
+        assert_eq!(read_counts(&jobs).await, [298, 1, 0, 0]);
+        zk.delete_all("/jobs").await.unwrap();
+    }
 }
 
 #[tokio::test]
@@ -76,8 +101,8 @@ async fn a_due_job_is_either_deleted_or_runs_once() {
         for args in 0..40 {
             let id = jobs.put_at(UNIX_EPOCH, &args).await.unwrap();
             let (retried, was_deleted) = tokio::join!(operator.retry(id), jobs.delete(id));
+            retried.unwrap();
             if was_deleted.unwrap() {
-                assert_eq!(retried, Ok(false));
                 deleted.push(args);
             }
         }
@@ -161,6 +186,26 @@ async fn a_pause_lets_running_jobs_finish_and_outlasts_the_worker() {
     }
     assert!(!jobs.stats().await.unwrap().is_paused);
     assert_eq!(worker.next_attempt().await.id(), (2, 1));
+}
+
+#[tokio::test]
+async fn a_pause_or_a_resume_whose_reply_is_lost_takes_effect_once() {
+    let (_server, zk, client) = start_direct_and_proxied().await;
+    let [own, other] = [&client.zk, &zk].map(|zk| open_jobs(zk, JobQueueOptions::default()));
+    let is_paused = async || own.stats().await.unwrap().is_paused;
+    other.put(&1).await.unwrap();
+
+    let resume = async { other.resume().await.unwrap() };
+    client.lose_reply_to(own.pause(), resume).await;
+    assert!(!is_paused().await);
+    client.lose_reply_to(own.pause(), async {}).await;
+    assert!(is_paused().await);
+
+    let pause = async { other.pause().await.unwrap() };
+    client.lose_reply_to(own.resume(), pause).await;
+    assert!(is_paused().await);
+    client.lose_reply_to(own.resume(), async {}).await;
+    assert!(!is_paused().await);
 }
 
 #[tokio::test]

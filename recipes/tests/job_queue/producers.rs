@@ -7,7 +7,7 @@ use zk_client::{Acl, Id, Perms};
 use super::*;
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{ProxiedClient, run_until_blocked, start_with_client};
-use crate::warnings::record_warnings;
+use crate::warnings::{WarningLog, record_warnings};
 
 #[tokio::test]
 async fn the_stats_show_each_state_and_the_age_of_the_first_ready_job() {
@@ -158,9 +158,27 @@ async fn a_worker_warns_once_about_jobs_with_invalid_names() {
     for path in ["ready/job-1", "ready/job-2", "delayed/soon"] {
         zk.ensure(format!("/jobs/{path}")).await.unwrap();
     }
-    let log = record_warnings(async {
-        TestWorker::start(&jobs).next_attempt().await.finish();
-    });
-    let log = log.await;
+    let log = WarningLog::start();
+    let mut worker = TestWorker::start(&jobs);
+    worker.next_attempt().await.finish();
+    // The worker lists the ready jobs only when the server has none to choose.
+    or_timeout(async {
+        while !log.read().contains("/jobs/ready") {
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+    })
+    .await;
+    let log = log.read();
     assert_eq!(log.matches("with an invalid name").count(), 2, "{log}");
+}
+
+#[tokio::test]
+async fn a_job_that_an_editor_has_saved_with_a_byte_order_mark_runs_and_moves() {
+    let (_server, zk) = start_with_client().await;
+    zk.ensure("/jobs/ready").await.unwrap();
+    let job = zk.create("/jobs/ready/qn-", "\u{feff}{\"args\": 7}\r\n");
+    job.sequential().await.unwrap();
+    let mut worker = TestWorker::start(&open_jobs(&zk, quick_retries()));
+    worker.next_attempt().await.fail("not yet");
+    assert_eq!(worker.next_attempt().await.id(), (7, 2));
 }

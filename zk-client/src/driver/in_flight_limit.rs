@@ -31,6 +31,11 @@ impl InFlightLimit {
         size.clamp(self.cost_min, self.cost_max)
     }
 
+    /// The number of short requests that fit into the limit.
+    pub(crate) const fn requests_max(&self) -> usize {
+        (self.cost_max / self.cost_min) as usize
+    }
+
     /// The number of unanswered requests. A long request counts several times.
     pub(crate) fn request_count(&self) -> usize {
         let used = (self.cost_max as usize).saturating_sub(self.permits.available_permits());

@@ -8,6 +8,7 @@ use zk_proto::{Request, Response};
 
 use crate::command::{DriverCommand, EventSender, ReplySender};
 use crate::error::{ErrorKind, Result};
+use crate::escape::Escaped;
 use crate::net::connect_string::HostPort;
 use crate::session::{Reply, SubmittedRequest, WatcherId};
 
@@ -63,7 +64,7 @@ pub(crate) fn membership_request(
             Ok(servers) => MembershipUpdate::Servers(servers, changed.boxed()),
             Err(reason) => {
                 tracing::warn!(
-                    target: "zk_client", %reason,
+                    target: "zk_client", reason = %Escaped(reason),
                     "cannot follow the members in {CONFIG_PATH}; keeping the known servers"
                 );
                 MembershipUpdate::Unavailable

@@ -60,7 +60,8 @@ const COMMANDS_PER_BATCH_MAX: usize = 1024;
 const ITERATIONS_PER_TURN: u64 = 8;
 
 /// How long a dropped client may continue with requests and deletions that it has started, unless
-/// two writes take longer. The deletion of a cancelled create follows that create.
+/// two writes take longer. The deletion of a cancelled create follows that create. After this time,
+/// the client gives up the remaining deletions.
 const DRAIN_TIMEOUT_ON_DROP: Duration = Duration::from_secs(5);
 
 /// The number of state changes that a slow reader can miss before it loses the oldest one.

@@ -262,7 +262,8 @@ impl ClientBuilder {
     }
 
     /// Sets the ACL for znodes that are created without one. By default, everyone has all
-    /// permissions.
+    /// permissions, and a recipe protects its znodes like its path. If you set an ACL, even an open
+    /// one, the recipes give it to their items, jobs, contenders, members and instances.
     pub fn default_acl(mut self, acl: impl Into<Vec<Acl>>) -> Self {
         self.default_acl = Some(acl.into());
         self
@@ -385,7 +386,7 @@ impl ClientBuilder {
             config,
             servers,
             auths,
-            default_acl: self.default_acl.unwrap_or_else(|| vec![Acl::open()]),
+            default_acl: self.default_acl,
             resume: self.resume,
             dialer,
             runtimes: self

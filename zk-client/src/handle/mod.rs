@@ -29,8 +29,10 @@ use crate::handle::builder::ClientBuilder;
 use crate::handle::lease::Lease;
 use crate::handle::recipe_support::RecipeSettings;
 use crate::logged_warnings::LoggedWarnings;
+use crate::ops::acl_cache::AclCache;
 use crate::ops::directory_forecast::DirectoryForecast;
 use crate::ops::listing::SharedListings;
+use crate::ops::logins::KnownLogins;
 use crate::ops::retry::RetryPolicy;
 use crate::ops::write_turns::TurnQueues;
 use crate::random::RandomSource;
@@ -66,6 +68,8 @@ pub(crate) struct SharedClientState {
     pub(crate) warnings: LoggedWarnings,
     pub(crate) turn_queues: std::sync::Mutex<TurnQueues>,
     pub(crate) directory_forecast: std::sync::Mutex<DirectoryForecast>,
+    pub(crate) acl_cache: std::sync::Mutex<AclCache>,
+    pub(crate) known_logins: std::sync::Mutex<KnownLogins>,
 }
 
 /// The operations on znodes. [`Client`] and [`SessionRef`] dereference to this type. A function
@@ -100,6 +104,8 @@ struct HandleInner {
     pinned_session: Option<Arc<SessionInfo>>,
     /// The ACL of znodes that are created without one.
     acl: Arc<[Acl]>,
+    /// Whether the application has set `acl`.
+    has_chosen_acl: bool,
     /// The timeout of requests that do not set their own.
     timeout: Option<Duration>,
     /// How requests are retried after temporary errors. `None` if they are not.
@@ -143,6 +149,14 @@ impl Handle {
     #[must_use]
     pub fn acl(&self) -> &[Acl] {
         &self.0.acl
+    }
+
+    pub(crate) fn shared_acl(&self) -> Arc<[Acl]> {
+        Arc::clone(&self.0.acl)
+    }
+
+    pub(crate) fn has_chosen_acl(&self) -> bool {
+        self.0.has_chosen_acl
     }
 
     /// The timeout of a request. A deadline in the retry policy replaces the timeout of the handle.
@@ -237,7 +251,10 @@ impl Handle {
     /// own. It replaces [`ClientBuilder::default_acl`].
     #[must_use]
     pub fn with_acl(&self, acl: impl Into<Vec<Acl>>) -> Self {
-        self.clone_with(|inner| inner.acl = acl.into().into())
+        self.clone_with(|inner| {
+            inner.acl = acl.into().into();
+            inner.has_chosen_acl = true;
+        })
     }
 
     /// Returns a handle that retries a request after a lost connection, a timeout, or the refusal
@@ -453,7 +470,10 @@ impl Client {
         let max_request_bytes = settings.config.max_request_bytes;
         let max_reply_bytes = settings.config.max_reply_bytes;
         let (backoff, max_backoff) = (settings.config.backoff, settings.config.max_backoff);
-        let acl = settings.default_acl.clone().into();
+        let has_chosen_acl = settings.default_acl.is_some();
+        let acl = settings.default_acl.clone();
+        let acl = acl.unwrap_or_else(|| vec![Acl::open()]).into();
+        let known_logins = KnownLogins::new(&settings).into();
         let random = settings.dialer.random.clone();
         let runtimes = settings.runtimes.clone();
         let marker_directory = settings.config.marker_directory.clone();
@@ -481,12 +501,15 @@ impl Client {
             warnings: LoggedWarnings::default(),
             turn_queues: std::sync::Mutex::default(),
             directory_forecast: std::sync::Mutex::default(),
+            acl_cache: std::sync::Mutex::default(),
+            known_logins,
         };
         let handle = Handle(Arc::new(HandleInner {
             shared: Arc::new(shared),
             chroot,
             pinned_session: None,
             acl,
+            has_chosen_acl,
             timeout,
             retry_policy: None,
             recipe: RecipeSettings::default(),
@@ -521,12 +544,15 @@ impl Client {
     /// [`ErrorKind::AuthFailed`] if the server rejects the identity. The client then forgets it and
     /// reconnects. [`ErrorKind::Closed`] if the client is closed.
     pub async fn add_auth(&self, scheme: impl Into<String>, auth: impl IntoData) -> Result<()> {
+        let (scheme, auth) = (scheme.into(), auth.into_data());
+        self.known_logins().add(&scheme, &auth);
         let (result_sender, answer) = oneshot::channel();
         self.send(DriverCommand::Auth {
-            scheme: scheme.into(),
-            auth: auth.into_data(),
+            scheme,
+            auth,
             result_sender,
         });
+        self.acl_cache().clear();
         let answer = answer.await;
         self.session().info().marker_refusals().clear();
         match answer {
@@ -562,6 +588,7 @@ impl Client {
             crate::net::login::check_login(login)
                 .map_err(|kind| Error::not_applied(OpCode::SASL, None, kind))?;
         }
+        self.known_logins().replace(&credentials);
         self.send(DriverCommand::SetCredentials(Box::new(credentials)));
         Ok(())
     }

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use tokio::runtime;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use zk_proto::Acl;
 use zk_proto::path::parent_of;
+use zk_proto::{Acl, Zxid};
 
 use super::{Handle, SessionRef};
 use crate::error::Result;
 use crate::ops::admin::ReadSnapshot;
+use crate::ops::batch_read::{self, NodeReply};
 use crate::ops::derived_acl::{self, AclRule};
+use crate::ops::leaf_acl::{self, LeafKind};
 use crate::ops::owned::OwnedNode;
 use crate::ops::retry::{Retry, RetryPolicy};
 use crate::ops::write_turns::{self, WriteTurn};
-use crate::ops::{admin, commit_once, marker, tree};
+use crate::ops::{TxnOp, admin, commit_once, marker, tree, txn};
 
 /// The settings that a recipe gives its handle. The handles of an application have the defaults.
 #[derive(Clone, Default)]
@@ -124,6 +126,21 @@ impl Handle {
         commit_once::read_clock_ms(self).await
     }
 
+    /// Reads these znodes, many in each request. The results have the order of the paths.
+    pub async fn get_all(&self, paths: &[String]) -> Vec<NodeReply> {
+        batch_read::get_all(self, paths).await
+    }
+
+    /// The condition that the znode at `path` is the one with this czxid. It fails with
+    /// [`ErrorKind::NoNode`](crate::ErrorKind::NoNode) or
+    /// [`ErrorKind::BadVersion`](crate::ErrorKind::BadVersion). With Apache's server, its
+    /// transaction fails with [`ErrorKind::Unimplemented`](crate::ErrorKind::Unimplemented), and is
+    /// not sent.
+    #[must_use]
+    pub fn check_czxid(&self, path: &str, czxid: Zxid) -> TxnOp {
+        txn::check_czxid(self, path, czxid)
+    }
+
     /// Starts to count the attempts and the time of one operation.
     #[must_use]
     pub fn retry(&self) -> Retry {
@@ -155,6 +172,20 @@ impl Handle {
     /// Returns a handle with the ACL for znodes below the [recipe's path](Self::for_recipe).
     pub async fn with_derived_acl(&self) -> Result<Self> {
         derived_acl::with_derived_acl(self).await
+    }
+
+    /// Returns the ACL for a new leaf in `directory`. A handle without a
+    /// [recipe's path](Self::for_recipe) takes the directory as that path. This sends no request if
+    /// the client has read the ACLs within the last 30 s.
+    pub async fn read_leaf_acl(&self, directory: &str, kind: LeafKind) -> Result<Arc<[Acl]>> {
+        leaf_acl::read_leaf_acl(self, directory, kind).await
+    }
+
+    /// Returns the probable result of [`read_leaf_acl`](Self::read_leaf_acl), without a request.
+    /// The guess can be too open, so a leaf with data must not get it.
+    #[must_use]
+    pub fn guess_leaf_acl(&self, directory: &str, kind: LeafKind) -> Option<Arc<[Acl]>> {
+        leaf_acl::guess_leaf_acl(self, directory, kind)
     }
 
     /// Waits for the earlier calls of this client that rewrite the znode, but at most for the

@@ -67,6 +67,16 @@ pub enum ConnectStringError {
     /// The text begins with `dns-srv://`, and the feature `srv` is off.
     #[error("dns-srv:// needs the feature srv of zk-client: enable it, or list the servers")]
     SrvDisabled,
+    /// The text begins with a prefix such as `zk://`.
+    #[error("remove the prefix {0}://, and write the servers as host:port,host:port/chroot")]
+    UnknownPrefix(String),
+    /// The chroot contains a comma, or ends with a blank. Clients that spell their servers
+    /// differently would then work below different roots.
+    #[error(
+        "the chroot {0:?} has a comma or a final blank; write it once, after the last server, as \
+         in a:2181,b:2181/shop"
+    )]
+    AmbiguousChroot(String),
     /// The text after the servers is not a valid path.
     #[error("chroot: {0}")]
     BadChroot(#[from] PathError),
@@ -95,6 +105,12 @@ impl FromStr for ConnectString {
             let hosts = vec![parse_srv_name(name.trim())?];
             return Ok(Self { hosts, chroot });
         }
+        if let Some((prefix, _)) = text
+            .split_once("://")
+            .filter(|(start, _)| !start.contains('/'))
+        {
+            return Err(ConnectStringError::UnknownPrefix(prefix.trim().to_owned()));
+        }
         let (servers, chroot) = split_chroot(text)?;
         let hosts = servers
             .split(',')
@@ -110,11 +126,14 @@ impl FromStr for ConnectString {
 }
 
 /// Splits the text at its first slash into the servers and the root.
-fn split_chroot(text: &str) -> Result<(&str, String), PathError> {
+fn split_chroot(text: &str) -> Result<(&str, String), ConnectStringError> {
     let (servers, chroot) = match text.find('/') {
         Some(slash) => text.split_at(slash),
         None => (text, "/"),
     };
+    if chroot.contains(',') || chroot.ends_with(char::is_whitespace) {
+        return Err(ConnectStringError::AmbiguousChroot(chroot.to_owned()));
+    }
     Ok((servers, Path::parse(chroot)?.as_str().to_owned()))
 }
 
@@ -146,7 +165,7 @@ fn parse_server(text: &str) -> Result<HostPort, ConnectStringError> {
             None => (text, None),
         }
     };
-    if host.is_empty() {
+    if host.is_empty() || host.contains(|c: char| c.is_whitespace() || "[]\"'".contains(c)) {
         return Err(bad());
     }
 
@@ -190,6 +209,40 @@ mod tests {
     }
 
     #[test]
+    fn a_chroot_that_depends_on_the_spelling_of_the_list_is_refused() {
+        for text in ["a/shop,b/shop", "a,b/shop ", "a,b/shop,", "a,b/shop\r\n"] {
+            let error = text.parse::<ConnectString>().unwrap_err();
+            assert!(matches!(error, ConnectStringError::AmbiguousChroot(_)));
+        }
+        let list: ConnectString = " a, b ,/my shop".parse().unwrap();
+        assert_eq!(list.chroot(), "/my shop");
+    }
+
+    #[test]
+    fn a_prefix_is_named() {
+        for prefix in ["zk", "zookeeper"] {
+            let parsed = format!("{prefix}://a:2181?backup=b").parse::<ConnectString>();
+            assert_eq!(
+                parsed,
+                Err(ConnectStringError::UnknownPrefix(prefix.into()))
+            );
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_printed_connect_string_parses_to_the_same_value(
+            hosts in r"( ?(\[[:a1\[]{0,3}\]|[ab.\] -]{0,3})(:[0-9]{1,5})? ?,?){1,3}",
+            chroot in "(/[ab ,:.é]{0,3}){0,2}",
+        ) {
+            let text = hosts + &chroot;
+            if let Ok(list) = text.parse::<ConnectString>() {
+                proptest::prop_assert_eq!(list.to_string().parse(), Ok(list));
+            }
+        }
+    }
+
+    #[test]
     fn a_dns_srv_name_needs_the_feature() {
         let text = "dns-srv://zk.example.com/app";
         let parsed = text.parse::<ConnectString>();
@@ -215,7 +268,7 @@ mod tests {
     fn invalid_connect_strings_are_rejected() {
         for text in [
             "", ",", "/a", "a:", "a:0", "a:65536", "a:b", "::1", ":1", "[::1", "[::1]x", "a/b/",
-            "a//b",
+            "a//b", "a b", "\"a\"",
         ] {
             assert!(text.parse::<ConnectString>().is_err(), "{text:?}");
         }

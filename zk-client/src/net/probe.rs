@@ -158,5 +158,7 @@ const READ_ONLY_TEXT: &str = "READ-ONLY mode";
 
 /// The longest delay between two rounds (`ClientCnxn.pingRwServer`, 3.9.5).
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
+/// A server that has not answered a probe within this time counts as silent. A dial with TLS and
+/// `srvr` can need four round trips of 300 ms.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBES_MAX: usize = 16;

@@ -15,13 +15,15 @@ pub(super) struct AclCopy {
     /// Whether the entry for the creator also covers other logins of the client, although the ACL
     /// of the handle does not trust them.
     pub(super) has_other_logins: bool,
+    /// The permissions of each entry of the source that the copy lacks.
+    left_out: Vec<Perms>,
 }
 
 impl AclCopy {
     /// `own_acl` is the ACL of the handle. `logins` are its authenticated identities.
     pub(super) fn new(source: &[Acl], own_acl: &[Acl], logins: &[Id]) -> Self {
         let mut entries = Vec::new();
-        let mut lost_perms = Perms::empty();
+        let mut left_out = Vec::new();
         for entry in source {
             if !has_hidden_hash(entry) {
                 entries.push(entry.clone());
@@ -31,17 +33,26 @@ impl AclCopy {
             // A user has two hashes while its password changes.
             let hash_count = source.iter().filter(|other| other.id == entry.id).count();
             if ids.len() < hash_count {
-                lost_perms |= entry.perms;
+                left_out.push(entry.perms);
             }
             entries.extend(ids.into_iter().map(|id| Acl::new(entry.perms, id)));
         }
+        let mut lost_perms: Perms = left_out.iter().copied().collect();
         lost_perms -= public_perms(&entries) | Perms::ADMIN;
         let has_creator = |acl: &[Acl]| acl.iter().any(|entry| entry.id == creator_id());
         Self {
             has_other_logins: logins.len() > 1 && has_creator(&entries) && !has_creator(own_acl),
             entries,
             lost_perms,
+            left_out,
         }
+    }
+
+    /// The permissions in the source of each user that the copy denies some of `needed`.
+    pub(super) fn users_that_lose(&self, needed: Perms) -> impl Iterator<Item = Perms> {
+        let lost = self.lost_perms & needed;
+        let users = self.left_out.iter().copied();
+        users.filter(move |perms| perms.intersects(lost))
     }
 
     /// Returns the entries, also if some are missing. Their creator can then add the others later.
@@ -88,6 +99,16 @@ pub fn has_same_readers(one: &[Acl], other: &[Acl]) -> bool {
     ids.all(|id| count_entries(one, id) == count_entries(other, id))
 }
 
+/// Whether `acl` lets an identity read that `other` does not.
+pub(super) fn has_further_readers(acl: &[Acl], other: &[Acl]) -> bool {
+    let may_read_other = |id: &Id| {
+        let mut readers = other.iter().filter(|entry| is_reader(entry));
+        readers.any(|entry| entry.id == Id::anyone() || is_same_user(&entry.id, id))
+    };
+    let mut readers = acl.iter().filter(|entry| is_reader(entry));
+    readers.any(|entry| !may_read_other(&entry.id))
+}
+
 /// Compares two identities. A hash that is hidden or missing matches each hash of its user.
 fn is_same_user(one: &Id, other: &Id) -> bool {
     match (split_digest(one), split_digest(other)) {
@@ -109,7 +130,7 @@ pub fn has_hidden_hash(entry: &Acl) -> bool {
     matches!(split_digest(&entry.id), Some((_, None)))
 }
 
-fn is_reader(entry: &Acl) -> bool {
+pub(super) fn is_reader(entry: &Acl) -> bool {
     entry.perms.contains(Perms::READ)
 }
 

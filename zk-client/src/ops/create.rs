@@ -125,6 +125,8 @@ pub struct Create {
     /// Creates the prefix by which the client finds the znode again.
     protection_prefix: Option<fn(&mut String, &Uuid)>,
     pub(crate) parents: Parents,
+    /// With [`Parents::Container`], only this many of the innermost parents are containers.
+    pub(crate) container_levels: usize,
     pub(crate) timeout: Option<Duration>,
 }
 
@@ -346,6 +348,17 @@ impl Create {
         self.protection_prefix = Some(prefix);
         self
     }
+
+    /// Creates the innermost `levels` of missing parents as containers, and those above them as
+    /// persistent znodes.
+    pub fn innermost_containers(mut self, levels: usize) -> Self {
+        self.parents = match levels {
+            0 => Parents::Persistent,
+            _ => Parents::Container,
+        };
+        self.container_levels = levels;
+        self
+    }
 }
 
 impl_operation!(Create => Created);
@@ -444,6 +457,7 @@ impl Handle {
             acl: None,
             protection_prefix: None,
             parents: Parents::default(),
+            container_levels: usize::MAX,
             timeout: None,
         }
     }

@@ -2,14 +2,16 @@
 //!
 //! | Derived znode | Open source | Protected source | Unknown hashes in the source |
 //! |---|---|---|---|
-//! | [`AclRule::Directory`] | the handle's ACL | a copy | the handle's ACL |
-//! | [`AclRule::Claims`] | the handle's ACL | a copy | the handle's ACL |
-//! | [`AclRule::Records`] | the handle's ACL | a copy | private |
+//! | A directory or a flag | the handle's ACL | a copy | the chosen ACL, or an error |
+//! | [`AclRule::Records`] | the handle's ACL | a copy | private with a chosen ACL, or an error |
+//! | [`AclRule::Private`] | the handle's ACL | a copy | private |
 //! | [A moved item](Handle::read_acl_for_move) | a copy | a copy | private |
 //! | [A staged value](Handle::with_acl_of) | a copy | a copy | an error if a reader is lost |
 //!
-//! A *private* ACL is a copy without the unknown entries. Each rule adds to its copy what the users
-//! of the recipe need: see [`AclRule::extend_perms`].
+//! A *private* ACL is a copy without the unknown entries. The first two lines also get one instead
+//! of the error, if all unknown entries have ADMIN. Each rule adds to its copy what the users of
+//! the recipe need: see [`AclRule::extend_perms`]. [`super::leaf_acl`] has the rules for new items,
+//! contenders and members.
 
 use tracing::warn;
 use zk_proto::path::parent_of;
@@ -26,40 +28,49 @@ pub enum AclRule {
     Directory,
     /// A directory in which the clients of a queue coordinate.
     Claims,
-    /// Znodes with the application's data, such as revisions and tasks, and their directories.
+    /// The directories of a job queue.
+    Jobs,
+    /// Znodes with the application's data that users share, such as tasks, and their directories.
     Records,
+    /// Znodes without which the other users can still work, such as revisions.
+    Private,
 }
 
 impl AclRule {
     /// Whether a source with this ACL leaves the protection to the handle.
-    fn is_open(self, source: &[Acl]) -> bool {
-        let perms = match self {
-            // The extended copy would be open, and would discard the protection of the handle.
-            Self::Directory => Perms::CREATE,
-            Self::Claims | Self::Records => USER_PERMS,
-        };
-        public_perms(source).contains(perms)
+    fn yields_to_handle(self, zk: &Handle, source: &[Acl]) -> bool {
+        let is_subdirectory = matches!(self, Self::Directory | Self::Jobs);
+        // Any client could have created such a directory first, with any ACL.
+        let may_all_create = is_subdirectory && public_perms(source).contains(Perms::CREATE);
+        is_open(source) || may_all_create && zk.has_chosen_acl()
     }
 
-    /// The permissions on the derived znode, for an identity that has `perms` on the source.
+    /// The permissions on the derived znode, for an identity that has `perms` on the source. No
+    /// identity gains READ on the application's data.
     fn extend_perms(self, perms: Perms) -> Perms {
         let changes = Perms::WRITE | Perms::DELETE;
         let is_creator = perms.contains(Perms::CREATE);
         match self {
-            // This identity could have created the directory itself, with any ACL.
-            Self::Directory if is_creator => perms | USER_PERMS,
+            // This identity could have created the directory itself, with any ACL. In a queue, it
+            // can wait in the producers' line, and in kazoo's `LockingQueue` it can also consume.
+            Self::Directory | Self::Claims if is_creator && perms.contains(Perms::READ) => {
+                perms | USER_PERMS
+            }
             // An identity that may delete items is a consumer.
             Self::Claims if perms.contains(Perms::DELETE) => perms | USER_PERMS,
-            // Such a producer can wait in a line. In kazoo's `LockingQueue`, it can also consume.
-            Self::Claims if is_creator && perms.contains(Perms::READ) => perms | USER_PERMS,
-            // This identity can replace the data anyway. No identity gains READ.
-            Self::Records if is_creator && perms.intersects(changes) => perms | changes,
+            // This identity can replace the data anyway.
+            Self::Jobs | Self::Records | Self::Private
+                if is_creator && perms.intersects(changes) =>
+            {
+                perms | changes
+            }
             _ => perms,
         }
     }
 
+    /// Whether the znodes contain data of the source, so that not even a chosen ACL may reveal it.
     const fn protects_data(self) -> bool {
-        matches!(self, Self::Records)
+        matches!(self, Self::Records | Self::Private)
     }
 }
 
@@ -79,7 +90,7 @@ impl Handle {
         };
         let copy = self.copy_acl(&acl).await?;
         if copy.lost_perms.contains(Perms::READ) || copy.has_other_logins {
-            return Err(hidden_hash_error(source));
+            return Err(copy_error(source.to_owned(), HIDDEN_HASH_HINT));
         }
         Ok(self.with_acl(copy.entries))
     }
@@ -92,26 +103,25 @@ impl Handle {
 
     /// Sends a request only if a hash is hidden.
     pub(super) async fn copy_acl(&self, source: &[Acl]) -> Result<AclCopy> {
-        let mut logins = Vec::new();
-        if source.iter().any(has_hidden_hash) {
-            logins = self.read_logins().await?;
-        }
+        let logins = self.read_logins_to_copy(source).await?;
         Ok(AclCopy::new(source, self.acl(), &logins))
     }
 
-    /// Returns the identities that the client has proved, without their hashes.
-    pub(super) async fn read_logins(&self) -> Result<Vec<Id>> {
-        match self.who_am_i().await {
-            Ok(ids) => Ok(ids.into_iter().filter(|id| id.scheme != "ip").collect()),
-            // Apache's server has this request since version 3.7.
-            Err(error) if error.kind() == ErrorKind::Unimplemented => Ok(Vec::new()),
-            Err(error) => Err(error),
+    /// Returns the logins of the client if a copy of this ACL depends on them.
+    pub(super) async fn read_logins_to_copy(&self, source: &[Acl]) -> Result<Vec<Id>> {
+        if source.iter().any(has_hidden_hash) {
+            return self.read_logins().await;
         }
+        Ok(Vec::new())
+    }
+
+    pub(super) fn warn_about_left_out_users(&self, source: &str) {
+        self.warn_about_hidden_acl(source, "other users cannot access the recipe's data");
     }
 
     fn warn_about_hidden_acl(&self, path: &str, consequence: &'static str) {
         if self.shared_state().warnings.record(consequence, path) {
-            warn!(target: "zk_client", path, "{consequence}: {HIDDEN_HASH_HINT}");
+            warn!(target: "zk_client::security", path, "{consequence}: {HIDDEN_HASH_HINT}");
         }
     }
 }
@@ -135,7 +145,7 @@ pub(crate) async fn read_complete_acl(zk: &Handle, item: &str) -> Result<Vec<Acl
     };
     let copy = zk.copy_acl(&acl).await?;
     if !copy.lost_perms.is_empty() || copy.has_other_logins {
-        return Err(hidden_hash_error(item));
+        return Err(copy_error(item.to_owned(), HIDDEN_HASH_HINT));
     }
     Ok(copy.entries)
 }
@@ -145,36 +155,59 @@ pub(crate) async fn with_derived_acl(zk: &Handle) -> Result<Handle> {
     let Some((source, rule)) = zk.acl_source() else {
         return Ok(zk.clone());
     };
+    let may_use_handle_acl = zk.has_chosen_acl() && !rule.protects_data();
     let mut acl = match zk.without_chroot().read_acl(source).await {
-        Ok(Some(acl)) if !rule.is_open(&acl) => acl,
+        Ok(Some(acl)) if !rule.yields_to_handle(zk, &acl) => acl,
         Ok(_) => return Ok(zk.clone()),
-        Err(error) if error.kind() == ErrorKind::NoAuth && !rule.protects_data() => {
+        Err(error) if error.kind() != ErrorKind::NoAuth || rule.protects_data() => {
+            return Err(error);
+        }
+        Err(_) if may_use_handle_acl => {
             zk.warn_about_hidden_acl(source, DEFAULT_ACL_WARNING);
             return Ok(zk.clone());
         }
-        Err(error) => return Err(error),
+        Err(_) => return Err(unreadable_acl_error(zk, source)),
     };
     for entry in &mut acl {
         entry.perms = rule.extend_perms(entry.perms);
     }
 
     let copy = zk.copy_acl(&acl).await?;
-    if copy.has_other_logins && rule == AclRule::Records {
-        Err(hidden_hash_error(source))
-    } else if copy.lost_perms.is_empty() {
-        Ok(zk.with_acl(copy.entries))
-    } else if rule.protects_data() {
-        zk.warn_about_hidden_acl(source, "other users cannot access the recipe's data");
-        Ok(zk.with_acl(copy.into_private_acl()))
-    } else {
-        zk.warn_about_hidden_acl(source, DEFAULT_ACL_WARNING);
-        Ok(zk.clone())
+    let is_exact = copy.lost_perms.is_empty() && !copy.has_other_logins;
+    if is_exact {
+        return Ok(zk.with_acl(copy.entries));
     }
+    if may_use_handle_acl {
+        zk.warn_about_hidden_acl(source, DEFAULT_ACL_WARNING);
+        return Ok(zk.clone());
+    }
+    let is_user = |perms: Perms| !perms.contains(Perms::ADMIN);
+    let locks_out_user = copy.users_that_lose(USER_PERMS).any(is_user);
+    let may_lock_out = rule == AclRule::Private || zk.has_chosen_acl();
+    if copy.has_other_logins || locks_out_user && !may_lock_out {
+        return Err(hidden_hash_error(zk, source));
+    }
+    zk.warn_about_left_out_users(source);
+    Ok(zk.with_acl(copy.into_private_acl()))
 }
 
-fn hidden_hash_error(source: &str) -> Error {
-    let path = Some(source.to_owned());
-    Error::not_applied(OpCode::GET_ACL, path, ErrorKind::NoAuth).with_hint(HIDDEN_HASH_HINT)
+/// Whether everybody has all permissions that a recipe can need.
+pub(super) fn is_open(acl: &[Acl]) -> bool {
+    public_perms(acl).contains(USER_PERMS)
+}
+
+/// `source` is an absolute path.
+pub(super) fn hidden_hash_error(zk: &Handle, source: &str) -> Error {
+    copy_error(zk.strip_chroot(source.to_owned()), HIDDEN_HASH_HINT)
+}
+
+/// `source` is an absolute path.
+pub(super) fn unreadable_acl_error(zk: &Handle, source: &str) -> Error {
+    copy_error(zk.strip_chroot(source.to_owned()), UNREADABLE_ACL_HINT)
+}
+
+fn copy_error(source: String, hint: &'static str) -> Error {
+    Error::not_applied(OpCode::GET_ACL, Some(source), ErrorKind::NoAuth).with_hint(hint)
 }
 
 /// All permissions that a recipe can need.
@@ -183,4 +216,9 @@ pub(super) const USER_PERMS: Perms = Perms::ALL.difference(Perms::ADMIN);
 const DEFAULT_ACL_WARNING: &str = "the recipe's directories get the client's default ACL";
 
 const HIDDEN_HASH_HINT: &str = "the client cannot copy this ACL, so give it the permission ADMIN, \
-                                or a default ACL that names the same users";
+                                or a default ACL that names the same users (default_acl, or \
+                                --default-acl for zk)";
+
+const UNREADABLE_ACL_HINT: &str = "the client must read this ACL to protect its znodes, so give \
+                                   it the permission READ, or a default ACL that names the same \
+                                   users (default_acl, or --default-acl for zk)";

@@ -12,6 +12,7 @@ use zk_proto::{CreateMode, MultiOp, Zxid};
 
 use super::create::parse_sequence_number;
 use super::listing::DirectorySearch;
+use super::pipeline::{PIPELINE_DEPTH, pipeline};
 use super::retry::RetryPolicy;
 use super::txn::{Txn, TxnResult};
 use crate::error::{ErrorKind, Result};
@@ -58,9 +59,11 @@ pub(super) async fn read_lost_results(txn: &Txn, zxid: Option<Zxid>) -> Vec<TxnR
             *result = TxnResult::created(handle, prefix, path);
         }
     }
-    for (path, result) in last_sets {
-        let stat = log_failed_read(zk.exists(path).await);
-        if let Some(stat) = stat.filter(|stat| stat.mzxid == zxid) {
+    let reads: Vec<_> = last_sets.keys().map(|path| zk.exists(*path)).collect();
+    let stats = pipeline(reads.into_iter().map(IntoFuture::into_future));
+    let stats: Vec<_> = stats.collect().await;
+    for (result, stat) in last_sets.into_values().zip(stats) {
+        if let Some(stat) = log_failed_read(stat).filter(|stat| stat.mzxid == zxid) {
             *result = TxnResult::Set(stat);
         }
     }
@@ -110,7 +113,7 @@ async fn find_sequential_znodes(
     // The znodes are among the newest ones, so the search begins there.
     let reads = stream::iter(candidates.into_iter().rev());
     let reads = reads.map(|(_, path)| async move { (listing.stat(zk, &path).await, path) });
-    let mut reads = reads.buffered(READS_IN_FLIGHT_MAX);
+    let mut reads = reads.buffered(count.clamp(READS_AHEAD_MIN, PIPELINE_DEPTH));
     let mut paths = Vec::new();
     let mut older_siblings = 0;
     while older_siblings < OLDER_SIBLINGS_MAX
@@ -142,4 +145,5 @@ const CONNECTION_LOSSES_MAX: u32 = 4;
 /// The search ends after this many older siblings. A single older sibling is not enough, because a
 /// client may have chosen a name with a high number for it.
 const OLDER_SIBLINGS_MAX: u32 = 32;
-const READS_IN_FLIGHT_MAX: usize = 32;
+/// The search usually needs only the newest znodes, so a full pipeline would mostly read in vain.
+const READS_AHEAD_MIN: usize = 32;

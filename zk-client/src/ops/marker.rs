@@ -16,9 +16,9 @@
 use zk_proto::path::{join, parent_of};
 use zk_proto::{Acl, OpCode, Perms};
 
-use super::acl_copy::{creator_id, public_perms};
+use super::acl_copy::creator_id;
 use super::create::Parents;
-use super::derived_acl::USER_PERMS;
+use super::derived_acl::is_open;
 use super::owned::OwnedNode;
 use super::parents::ancestors_of;
 use crate::driver::marker_refusals::MarkerRefusal;
@@ -133,8 +133,8 @@ impl Handle {
             }
             Err(error) => return Err(error),
         };
-        let is_open = public_perms(self.acl()).contains(USER_PERMS);
-        let mut acl = if is_open { &parent } else { self.acl() }.to_vec();
+        let own_acl = self.acl();
+        let mut acl = if is_open(own_acl) { &parent } else { own_acl }.to_vec();
 
         let needed = Perms::CREATE | Perms::DELETE;
         for creator in parent {

@@ -1,27 +1,33 @@
 //! The operations. Each is a builder: await it to send the request and wait for the reply, or call
 //! `submit()` to send it now and await the reply later.
 
+pub(crate) mod acl_cache;
 pub(crate) mod acl_copy;
 pub(crate) mod admin;
+pub(crate) mod batch_read;
 pub(crate) mod commit_once;
 mod create;
 mod create_loop;
 pub(crate) mod derived_acl;
 pub(crate) mod directory_forecast;
 mod fixed_name;
+pub(crate) mod leaf_acl;
 pub(crate) mod listing;
+pub(crate) mod logins;
 mod lost_results;
 pub(crate) mod marker;
 pub(crate) mod owned;
 pub(crate) mod pages;
 mod parents;
 pub(crate) mod pending;
+pub(crate) mod pipeline;
 mod read;
 pub(crate) mod retry;
 mod take;
 pub(crate) mod tree;
 pub(crate) mod txn;
 pub(crate) mod value_node;
+mod walk;
 mod watch;
 mod write;
 pub(crate) mod write_turns;
@@ -35,8 +41,8 @@ pub use read::{
     GetWatched, Node, SyncRequest,
 };
 pub use take::Take;
-pub use tree::{Visited, Walk};
 pub use txn::{ReadResult, ReadTxn, Txn, TxnOp, TxnResult};
+pub use walk::{Visited, Walk};
 pub use watch::Watch;
 pub use write::{Delete, Set, SetAcl};
 

@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 
 use zk_proto::path::join;
-use zk_proto::{ChildEntry, OpCode, PageCursor, PageRequest, Request, Response, Stat, Zxid};
+use zk_proto::{
+    ChildEntry, OpCode, PageCursor, PageFilter, PageRequest, Request, Response, Stat, Zxid,
+};
 
 use super::pending::{ConvertResponseFn, OverloadPolicy, Pending};
 use super::read::{Children, Node, copy_if_small, send_path_request};
@@ -87,7 +89,8 @@ pub struct Child {
 pub struct PageNames {
     /// The names of the children, in no particular order.
     pub names: Vec<String>,
-    /// Whether all children are listed, except those behind the child [`ChildPages::up_to`].
+    /// Whether all children are listed, except those behind the child [`ChildPages::up_to`] and
+    /// those that [`ChildPages::without`] leaves out.
     pub is_complete: bool,
     /// The number of all children.
     pub child_count: u32,
@@ -232,6 +235,16 @@ impl ChildPages {
     /// [`PageRequest::up_to`]. Apache's server returns all children.
     pub fn up_to(mut self, name: &str) -> Self {
         self.request.up_to = Some(name.to_owned());
+        self
+    }
+
+    /// Lets the server leave out the children whose names contain `text`, except the child `except`
+    /// and the newest ones; see [`PageFilter`]. Apache's server and release 0.1.0 leave out none.
+    pub fn without(mut self, text: &str, except: &str) -> Self {
+        self.request.filter = Some(PageFilter {
+            text: text.to_owned(),
+            except: except.to_owned(),
+        });
         self
     }
 

@@ -108,18 +108,22 @@ async fn create_ancestors(create: &Create) -> Result<()> {
         zk.with_derived_acl().await?
     };
     let mut replies = Vec::new();
-    for ancestor in missing {
+    let persistent_count = missing.len().saturating_sub(create.container_levels);
+    for (index, ancestor) in missing.into_iter().enumerate() {
         let mut parent = derived.create(ancestor, "");
         if is_for_markers(&ancestor) {
             parent = parent.acl(zk.marker_directory_acl(ancestor).await?);
         }
-        if create.parents == Parents::Container {
+        if create.parents == Parents::Container && index >= persistent_count {
             parent = parent.container();
         }
-        replies.push(parent.into_future());
+        replies.push((ancestor, parent.into_future()));
     }
-    for reply in replies {
+    for (ancestor, reply) in replies {
         let Err(error) = reply.await else {
+            if !is_for_markers(&ancestor) {
+                derived.on_directory_created(ancestor);
+            }
             continue;
         };
         // After a race or a lost reply, the next create shows whether the parent exists.

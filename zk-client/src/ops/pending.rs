@@ -157,6 +157,9 @@ fn convert_reply<T>(
         }
         Ok(Err(error)) => {
             let error = error.map_path(|path| handle.strip_chroot(path));
+            if op == OpCode::CREATE2 {
+                handle.on_write_error(&error);
+            }
             Err(error.with_root(handle.root()))
         }
         // The task ends without an answer only if its runtime is shut down.

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use futures::future::{BoxFuture, FutureExt, try_join_all};
 use zk_proto::path::join;
-use zk_proto::{ChildEntry, ExtendedOp, OpCode, Reader, Zxid};
+use zk_proto::{Acl, ChildEntry, ExtendedOp, OpCode, Reader, Zxid};
 
 use super::owned::OwnedNode;
 use super::retry::RetryPolicy;
@@ -41,6 +41,8 @@ pub struct Take {
     handle: Handle,
     /// Its paths are those of the handle.
     take: zk_proto::Take,
+    /// See [`Take::acl`].
+    acl: Option<Vec<Acl>>,
 }
 
 /// The name and the content of each child.
@@ -76,6 +78,10 @@ impl Take {
             path: absolute(&self.take.path)?,
             claims: self.take.claims.as_ref().map(absolute).transpose()?,
             ..self.take.clone()
+        };
+        let zk = match &self.acl {
+            Some(acl) => &zk.with_acl(acl.clone()),
+            None => zk,
         };
         let txn = zk.txn().extended(ExtendedOp::Take(take));
         let receipt = match txn.apply_with_key(&mut zk.retry()).await {
@@ -162,6 +168,13 @@ impl Take {
 
 #[doc(hidden)]
 impl Take {
+    /// Replaces the handle's ACL for the receipt and the claims of a single request. The server
+    /// takes protected children only if they have the same ACL. Call this before the other options.
+    pub fn acl(mut self, acl: impl Into<Vec<Acl>>) -> Self {
+        self.acl = Some(acl.into());
+        self
+    }
+
     /// Skips each child whose name exists below `claims`.
     pub fn skip_claimed(mut self, claims: impl Into<String>) -> Self {
         self.take.claims = Some(claims.into());
@@ -172,7 +185,8 @@ impl Take {
     /// znode with the name of each below `claims`, as Curator's queues do with a `lockPath`.
     /// The contents need one more round trip. If that fails, the claims stay.
     pub fn claim(mut self, claims: impl Into<String>) -> Self {
-        self.take.claim_acl = Some(self.handle.acl().to_vec());
+        let acl = self.acl.as_deref().unwrap_or(self.handle.acl());
+        self.take.claim_acl = Some(acl.to_vec());
         self.skip_claimed(claims)
     }
 
@@ -246,6 +260,7 @@ impl Handle {
         Take {
             handle: self.clone(),
             take,
+            acl: None,
         }
     }
 }

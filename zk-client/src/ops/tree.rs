@@ -1,194 +1,35 @@
 //! Operations on a znode with its parents, or with everything below it.
 
-use std::fmt;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::iter::zip;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use futures::{FutureExt, Stream, StreamExt, stream};
-use sync_wrapper::SyncWrapper;
-use zk_proto::path::join;
+use futures::{StreamExt, TryStreamExt};
 use zk_proto::{ExtendedOp, MultiOp, OpCode, Request, Stat};
 
 use super::create::Parents;
 use super::parents::is_present;
 use super::pending::OverloadPolicy;
+use super::pipeline::pipeline;
 use super::read::send_path_request;
 use super::txn::{Txn, TxnResult, is_extension_refused, mismatched_results_error};
+use super::write::Delete;
 use crate::codec::IntoData;
-use crate::error::{ErrorKind, Outcome, Result};
+use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::Handle;
 
-/// The maximal number of unanswered requests of one operation.
-const REQUESTS_IN_FLIGHT_MAX: usize = 64;
-
 /// How often the client deletes a subtree again because other clients have added znodes.
-const DELETE_ROUNDS_MAX: u32 = 8;
+const DELETE_ATTEMPTS_MAX: u32 = 8;
 
-/// The read of a znode and of the names of its children.
-type NodeReadFuture<T> = SyncWrapper<BoxFuture<'static, Result<(T, Vec<String>)>>>;
+/// The most deletes in one transaction.
+const BATCH_DELETES_MAX: usize = 1000;
 
-/// A function that starts the read of a path.
-type ReadFn<T> = Box<dyn Fn(&str) -> NodeReadFuture<T> + Send + Sync>;
+/// The length of a delete in a transaction, without its path.
+const DELETE_OVERHEAD_BYTES: usize = 17;
 
-/// A function that decides whether to skip a path at this depth.
-type SkipFn = Box<dyn Fn(&str, usize) -> bool + Send + Sync>;
-
-/// Visits a znode and everything below it. Parents come before their children, and siblings are
-/// ordered by name. The client reads some znodes ahead. Other clients can change the tree during
-/// the walk.
-///
-/// ```
-/// # zk_testkit::run_example(async |zk, _| {
-/// let mut walk = zk.walk("/").prune(|path, depth| path == "/zookeeper" || depth > 2);
-/// while let Some(znode) = walk.try_next().await? {
-///     println!("{}{}", "  ".repeat(znode.depth), znode.path);
-/// }
-/// # Ok(()) });
-/// ```
-#[must_use = "a walk reads nothing before try_next()"]
-pub struct Walk<T = ()> {
-    read: ReadFn<T>,
-    skip: SkipFn,
-    /// The znodes that were not returned yet. The next one is at the end. The last ones are already
-    /// being read.
-    stack: Vec<(String, usize, Option<NodeReadFuture<T>>)>,
-    reads_in_flight: usize,
-}
-
-/// A znode on a [`Walk`].
-///
-/// ```
-/// # use zk_client::{ops::*, *};
-/// # zk_testkit::run_example(async |zk, _| {
-/// let mut walk = zk.walk_with("/", |zk, path| {
-///     let node = zk.get(path).submit();
-///     let children = zk.children(path).submit();
-///     async move { Ok((node.await?, children.await?.names)) }
-/// });
-/// while let Some(Visited { path, content, .. }) = walk.try_next().await? {
-///     println!("{path} has {} bytes", content.data.len());
-/// }
-/// # Ok(()) });
-/// ```
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Visited<T = ()> {
-    /// The path.
-    pub path: String,
-    /// The number of levels below the top.
-    pub depth: usize,
-    /// The result of the function that was passed to [`Handle::walk_with`].
-    pub content: T,
-    /// The names of the children, in order.
-    pub children: Vec<String>,
-}
-
-impl<T> Walk<T> {
-    /// Skips the znodes for which `skip` returns `true`, and everything below them. `skip` receives
-    /// the path and the number of levels below the top.
-    pub fn prune(mut self, skip: impl Fn(&str, usize) -> bool + Send + Sync + 'static) -> Self {
-        self.skip = Box::new(skip);
-        self
-    }
-
-    /// Returns the next znode, or `None` after the last one. It skips znodes that were deleted
-    /// during the walk. After an error, the walk continues without that znode and its children.
-    ///
-    /// # Errors
-    /// The error of the read. If the top does not exist, it is [`ErrorKind::NoNode`].
-    ///
-    /// # Cancel safety
-    /// If you drop the future, no znode is lost.
-    pub async fn try_next(&mut self) -> Result<Option<Visited<T>>> {
-        self.next().await.transpose()
-    }
-
-    fn read_ahead(&mut self) {
-        for (path, _, reading) in self.stack.iter_mut().rev().take(REQUESTS_IN_FLIGHT_MAX) {
-            if self.reads_in_flight == REQUESTS_IN_FLIGHT_MAX {
-                return;
-            }
-            if reading.is_none() {
-                *reading = Some((self.read)(path));
-                self.reads_in_flight += 1;
-            }
-        }
-    }
-}
-
-impl<T> Stream for Walk<T> {
-    type Item = Result<Visited<T>>;
-
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let walk = self.get_mut();
-        while let Some((path, depth, reading)) = walk.stack.last_mut() {
-            if reading.is_none() {
-                walk.reads_in_flight += 1;
-            }
-            let reading = reading.get_or_insert_with(|| (walk.read)(path));
-            let read = ready!(reading.get_mut().poll_unpin(context));
-            let path = std::mem::take(path);
-            let depth = *depth;
-            walk.stack.pop();
-            walk.reads_in_flight -= 1;
-            let (content, mut children) = match read {
-                Err(error) if depth > 0 && error.kind() == ErrorKind::NoNode => continue,
-                read => read?,
-            };
-            children.sort_unstable();
-            let paths = children.iter().rev().map(|name| join(&path, name));
-            let kept = paths.filter(|path| !(walk.skip)(path, depth + 1));
-            walk.stack.extend(kept.map(|path| (path, depth + 1, None)));
-            walk.read_ahead();
-            return Poll::Ready(Some(Ok(Visited {
-                path,
-                depth,
-                content,
-                children,
-            })));
-        }
-        Poll::Ready(None)
-    }
-}
-
-impl<T> fmt::Debug for Walk<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Walk")
-            .field("next", &self.stack.last().map(|(path, ..)| path))
-            .finish_non_exhaustive()
-    }
-}
+/// The most unanswered transactions of one deletion. The client's other requests wait behind them.
+const BATCHES_IN_FLIGHT_MAX: usize = 8;
 
 impl Handle {
-    /// Visits a znode and everything below it.
-    pub fn walk(&self, path: impl Into<String>) -> Walk {
-        self.walk_with(path, |handle, path| {
-            let children = handle.child_pages(path).names();
-            async move { Ok(((), children.await?.names)) }
-        })
-    }
-
-    /// Visits a znode and everything below it. `read` sends the requests for each znode. It returns
-    /// the value for [`Visited::content`] and the names of the children.
-    pub fn walk_with<T, F>(
-        &self,
-        path: impl Into<String>,
-        read: impl Fn(&Self, &str) -> F + Send + Sync + 'static,
-    ) -> Walk<T>
-    where
-        F: Future<Output = Result<(T, Vec<String>)>> + Send + 'static,
-    {
-        let handle = self.clone();
-        Walk {
-            read: Box::new(move |path| SyncWrapper::new(read(&handle, path).boxed())),
-            skip: Box::new(|_, _| false),
-            stack: vec![(path.into(), 0, None)],
-            reads_in_flight: 0,
-        }
-    }
-
     /// Creates a persistent znode without data, and its parents, if they do not exist.
     ///
     /// # Errors
@@ -203,7 +44,10 @@ impl Handle {
             let derived = self.with_derived_acl().await?;
             let create = self.create(&path, "").acl(derived.acl());
             match create.parents(Parents::Persistent).await {
-                Ok(_) => return Ok(()),
+                Ok(_) => {
+                    derived.on_directory_created(&self.prepend_chroot_unchecked(path));
+                    return Ok(());
+                }
                 Err(error) if error.kind() == ErrorKind::NodeExists => return Ok(()),
                 // The next iteration shows whether the znode exists.
                 Err(error) if error.outcome() == Outcome::Unknown && self.is_retry_enabled() => {
@@ -262,6 +106,11 @@ impl Handle {
     /// with short paths. Otherwise, and with Apache's server, other clients can see a partly
     /// deleted subtree, and a part can remain after an error.
     ///
+    /// # Cost
+    /// If one transaction is not enough, the client lists the subtree with a [`walk`](Self::walk),
+    /// and keeps all paths. It then deletes up to 1,000 znodes in each transaction. If the server
+    /// refuses a transaction, the client deletes those znodes one by one.
+    ///
     /// # Errors
     /// As [`delete`](Self::delete), but never [`ErrorKind::NoNode`]. [`ErrorKind::NotEmpty`] if
     /// other clients keep adding znodes.
@@ -271,46 +120,99 @@ impl Handle {
             Err(error)
                 if matches!(error.kind(), ErrorKind::Unimplemented | ErrorKind::NotEmpty) =>
             {
-                self.delete_one_by_one(top).await
+                self.delete_in_batches(top).await
             }
             result => result,
         }
     }
 
-    async fn delete_one_by_one(&self, top: String) -> Result<()> {
-        let mut rounds = 0;
+    /// Lists the subtree and deletes it, until no other client has added a znode in between.
+    async fn delete_in_batches(&self, top: String) -> Result<()> {
+        let mut attempts = 0;
         loop {
-            let mut walk = self.walk(&top);
-            let mut paths = Vec::new();
-            loop {
-                match walk.try_next().await {
-                    Ok(Some(visited)) => paths.push(visited.path),
-                    Ok(None) => break,
-                    Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
-                    Err(error) => return Err(error),
-                }
-            }
-            // Delete the deepest znodes first. The servers apply the requests in this order.
-            let deleting = stream::iter(paths.into_iter().rev());
-            let deleting = deleting.map(|path| self.delete(path).optional());
-            let mut deleted = deleting.buffered(REQUESTS_IN_FLIGHT_MAX);
-            let mut refused = None;
-            while let Some(result) = deleted.next().await {
-                match result {
-                    Ok(_) => {}
-                    Err(error) if error.kind() == ErrorKind::NotEmpty => refused = Some(error),
-                    Err(error) => return Err(error),
-                }
-            }
-            rounds += 1;
-            match refused {
+            let paths = self.walk(&top).map_ok(|visited| visited.path);
+            let mut paths: Vec<_> = match paths.try_collect().await {
+                Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
+                paths => paths?,
+            };
+            // Children come before their parents. The servers apply the requests in this order.
+            paths.reverse();
+            attempts += 1;
+            match self.delete_paths(&paths).await? {
                 None => return Ok(()),
-                Some(error) if rounds == DELETE_ROUNDS_MAX => {
+                Some(error) if attempts == DELETE_ATTEMPTS_MAX => {
                     return Err(error.for_outer_operation(OpCode::DELETE, top, Outcome::Unknown));
                 }
                 Some(_) => {}
             }
         }
+    }
+
+    /// Deletes these znodes in order. It continues after a znode that has other children, and
+    /// returns the last such error.
+    async fn delete_paths(&self, paths: &[String]) -> Result<Option<Error>> {
+        let mut not_empty = None;
+        for batches in self.split_into_batches(paths).chunks(BATCHES_IN_FLIGHT_MAX) {
+            for batch in self.commit_batches(batches).await? {
+                not_empty = self.delete_one_by_one(batch).await?.or(not_empty);
+            }
+        }
+        Ok(not_empty)
+    }
+
+    /// Splits paths into the parts that one transaction deletes.
+    fn split_into_batches<'a>(&self, mut paths: &'a [String]) -> Vec<&'a [String]> {
+        // The servers need more bytes for a transaction than the client for its request.
+        let bytes_max = self.shared_state().max_request_bytes / 2;
+        let mut batches = Vec::new();
+        while !paths.is_empty() {
+            let mut bytes = 0;
+            let fitting = paths.iter().take(BATCH_DELETES_MAX).take_while(|path| {
+                bytes += DELETE_OVERHEAD_BYTES + self.root().len() + path.len();
+                bytes <= bytes_max
+            });
+            let (batch, rest) = paths.split_at(fitting.count().max(1));
+            batches.push(batch);
+            paths = rest;
+        }
+        batches
+    }
+
+    /// Sends one transaction for each batch. Returns the batches whose znodes may remain.
+    async fn commit_batches<'a>(&self, batches: &[&'a [String]]) -> Result<Vec<&'a [String]>> {
+        let mut commits = Vec::new();
+        for batch in batches {
+            let txn = batch.iter().fold(self.txn(), Txn::delete);
+            commits.push(async move { txn.await.map(drop) });
+        }
+        let results: Vec<_> = pipeline(commits).collect().await;
+        let mut remaining = Vec::new();
+        for (batch, result) in zip(batches, results) {
+            match result {
+                Ok(()) => {}
+                Err(error) if error.outcome() == Outcome::Unknown && !self.is_retry_enabled() => {
+                    return Err(error);
+                }
+                Err(_) => remaining.push(*batch),
+            }
+        }
+        Ok(remaining)
+    }
+
+    /// Like [`delete_paths`](Self::delete_paths), with one request for each znode. So a znode that
+    /// is already deleted stops no other one, and an error is that of a `delete`.
+    async fn delete_one_by_one(&self, paths: &[String]) -> Result<Option<Error>> {
+        let deletes: Vec<_> = paths.iter().map(|path| self.delete(path)).collect();
+        let mut results = pipeline(deletes.into_iter().map(Delete::optional));
+        let mut not_empty = None;
+        while let Some(result) = results.next().await {
+            match result {
+                Ok(_) => {}
+                Err(error) if error.kind() == ErrorKind::NotEmpty => not_empty = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(not_empty)
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use zk_proto::{
     CreateMode, ErrorCode, ExtendedOp, MultiOp, MultiResult, OpCode, ReadOp, Request, Response,
-    Stat,
+    Stat, Zxid,
 };
 
 use super::create::{Create, CreateOwned, parse_sequence_number};
@@ -73,6 +73,34 @@ impl From<Delete> for TxnOp {
                 }),
         )
     }
+}
+
+/// See [`Handle::check_czxid`].
+pub(crate) fn check_czxid(zk: &Handle, path: &str, czxid: Zxid) -> TxnOp {
+    // The server ignores each field that is -1.
+    let stat = Stat {
+        czxid,
+        mzxid: Zxid(-1),
+        pzxid: Zxid(-1),
+        ctime: -1,
+        mtime: -1,
+        version: -1,
+        cversion: -1,
+        aversion: -1,
+        ephemeral_owner: -1,
+        data_length: -1,
+        num_children: -1,
+    };
+    let version = ANY_VERSION;
+    let path = zk.prepend_chroot(OpCode::CHECK_STAT, path.to_owned());
+    TxnOp(path.map(|path| {
+        ExtendedOp::CheckStat {
+            path,
+            version,
+            stat,
+        }
+        .into()
+    }))
 }
 
 /// The result of one operation of a transaction.
@@ -253,7 +281,8 @@ impl Txn {
         );
         let released = self.released;
         reply.and_then(move |results| {
-            let results = to_results(&handle, &targets, results)?;
+            let results = to_results(&handle, &targets, results);
+            let results = results.inspect_err(|error| handle.on_write_error(error))?;
             released.iter().for_each(NodeDeletedFlag::set);
             Ok(results)
         })
@@ -286,16 +315,21 @@ impl Txn {
     }
 
     /// Inserts an operation before all others.
-    pub fn prepend_op(mut self, op: impl Into<TxnOp>) -> Self {
-        self.first_error = self.first_error.map(|error| {
-            let index = error.txn_index().unwrap_or(0);
-            error.with_txn_index(index + 1)
-        });
-        match op.into().0 {
-            Ok(op) => self.ops.insert(0, op),
-            Err(error) => self.first_error = Some(error),
+    pub fn prepend_op(self, op: impl Into<TxnOp>) -> Self {
+        self.prepend_ops([op.into()])
+    }
+
+    /// Inserts operations before all others.
+    pub fn prepend_ops(mut self, ops: impl IntoIterator<Item = TxnOp>) -> Self {
+        let later_ops = std::mem::take(&mut self.ops);
+        let later_error = self.first_error.take();
+        let mut txn = ops.into_iter().fold(self, Self::op);
+        if let Some(error) = later_error {
+            let index = txn.ops.len() + error.txn_index().unwrap_or(0);
+            txn.first_error.get_or_insert(error.with_txn_index(index));
         }
-        self
+        txn.ops.extend(later_ops);
+        txn
     }
 
     /// Like [`commit_once`](Self::commit_once), but reads no results after a lost reply.

@@ -86,17 +86,18 @@ impl ValueNode {
         }
     }
 
-    /// Adds to a counter as [`Handle::add`] does. The sum wraps around unless there is a `sum_max`.
+    /// Adds to a counter as [`Handle::add`] does.
     ///
     /// # Errors
-    /// As [`Handle::add`], which also describes the error for a sum above `sum_max`.
-    pub async fn add(&self, delta: i64, is_32_bit: bool, sum_max: Option<i64>) -> Result<i64> {
+    /// As [`Handle::add`], whose error for an overflow also stands for a sum above `sum_max`.
+    pub async fn add(&self, delta: i64, is_32_bit: bool, sum_max: i64) -> Result<i64> {
         let path = self.zk.prepend_chroot(OpCode::ADD, self.path.clone())?;
         let add = Add {
             path,
             delta,
             is_32_bit,
-            sum_max,
+            // Without a limit, a server of version 0.1 lets the sum wrap around.
+            sum_max: Some(sum_max),
             receipt: None,
         };
         self.zk.yield_to_write_turns(&self.path).await;
@@ -150,7 +151,7 @@ impl ValueNode {
     fn compute_sum(&self, add: &Add, node: Option<&Node>) -> Result<Bytes> {
         add.apply(node.map_or(&[], |node| &node.data))
             .ok_or_else(|| {
-                let kind = ErrorKind::BadArguments("no counter, or its sum would be too high");
+                let kind = ErrorKind::BadArguments("no counter, or the sum would overflow");
                 Error::not_applied(OpCode::ADD, Some(self.path.clone()), kind)
             })
     }
@@ -273,8 +274,8 @@ impl ValueNode {
 }
 
 impl Handle {
-    /// Adds to a counter exactly once, and returns the sum, which wraps around. The data is a
-    /// big-endian `i64`, as in Curator's `DistributedAtomicLong`. A missing znode is created.
+    /// Adds to a counter exactly once, and returns the sum. The data is a big-endian `i64`, as in
+    /// Curator's `DistributedAtomicLong`. A missing znode is created.
     ///
     /// With `zk-server`, this is one round trip and never conflicts. With Apache's server, the
     /// client reads and writes until no other client is faster.
@@ -287,13 +288,13 @@ impl Handle {
     /// ```
     ///
     /// # Errors
-    /// [`ErrorKind::BadArguments`] if the data has another length. Otherwise as
-    /// [`Txn::commit_once`](crate::Txn::commit_once).
+    /// [`ErrorKind::BadArguments`] if the data has another length, or the sum would overflow.
+    /// Otherwise as [`Txn::commit_once`](crate::Txn::commit_once).
     ///
     /// # Cancel safety
     /// If you drop the future, the counter may have changed.
     pub async fn add(&self, path: impl Into<String>, delta: i64) -> Result<i64> {
-        ValueNode::new(self, path).add(delta, false, None).await
+        ValueNode::new(self, path).add(delta, false, i64::MAX).await
     }
 }
 
@@ -307,7 +308,7 @@ async fn keep_node(zk: &Handle, path: &str, node: &Node) -> Result<bool> {
         return Ok(true);
     }
     let zk = zk.with_retry(RetryPolicy::until_answered());
-    let zk = zk.for_recipe(path, AclRule::Directory);
+    let zk = zk.for_recipe(path, AclRule::Private);
     match zk.ensure(child_path(path, KEEP_NODE)).await {
         // An operator has prepared the znode for a client that may only write it.
         Err(error) if error.kind() == ErrorKind::NoAuth => {

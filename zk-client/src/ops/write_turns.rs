@@ -15,14 +15,16 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::retry::Deadline;
 use crate::handle::Handle;
 
-/// A call that nobody polls delays the next call by this time, unless a write takes longer.
+/// A call that nobody polls delays the next call by this time, unless a write takes longer. The two
+/// calls may then conflict.
 const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A call loses its turn unless it is polled within this time. So the delays of many calls that
 /// nobody polls do not add up to many seconds.
 const TURN_OFFER_DURATION: Duration = Duration::from_millis(20);
 
-/// How long a write without a version lets the calls with turns go first.
+/// How long a write without a version lets the calls with turns go first. On a slow ensemble the
+/// turns take longer, and the write makes one of these calls retry.
 const YIELD_DURATION_MAX: Duration = Duration::from_millis(100);
 
 /// The queues of one client, by absolute path. No queue is empty.

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+
 /// There is no wait until every server has been tried. Then the wait doubles with each round.
 #[derive(Debug)]
 pub(super) struct ReconnectBackoff {
@@ -10,7 +13,7 @@ pub(super) struct ReconnectBackoff {
     failures: u32,
     /// The wait before the latest attempt.
     last_wait: Duration,
-    random_state: u64,
+    jitter: StdRng,
 }
 
 impl ReconnectBackoff {
@@ -18,7 +21,7 @@ impl ReconnectBackoff {
         Self {
             failures: 0,
             last_wait: Duration::ZERO,
-            random_state: seed,
+            jitter: StdRng::seed_from_u64(seed),
         }
     }
 
@@ -47,19 +50,9 @@ impl ReconnectBackoff {
                     .map_or(max, |wait| wait.min(max));
                 // The jitter, up to one half, prevents many clients from reconnecting at the same
                 // time.
-                (longest / 2).saturating_add(longest.mul_f64(self.random_fraction() / 2.0))
+                self.jitter.random_range(longest / 2..=longest)
             }
         };
         self.last_wait
-    }
-
-    /// A random number from 0 to 1. The generator is SplitMix64.
-    fn random_fraction(&mut self) -> f64 {
-        self.random_state = self.random_state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut bits = self.random_state;
-        bits = (bits ^ (bits >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        bits = (bits ^ (bits >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        let upper = u32::try_from((bits ^ (bits >> 31)) >> 32).unwrap_or(0);
-        f64::from(upper) / f64::from(u32::MAX)
     }
 }

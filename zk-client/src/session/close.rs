@@ -14,7 +14,8 @@ use crate::session::token::SessionToken;
 use crate::state::{CloseReport, SessionEnd, State};
 use crate::watch::event::WatchEnd;
 
-/// Additional time for the server to confirm closeSession, unless writes take longer.
+/// Additional time for the server to confirm closeSession, unless writes take longer. After this
+/// time, the close ends without a confirmation.
 const CLOSE_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The client is closing or detaching.

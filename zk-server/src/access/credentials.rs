@@ -1,6 +1,6 @@
 //! Collects what the sender of a request has proved, and passes it to the policy.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::http::header::AUTHORIZATION;
@@ -64,7 +64,6 @@ impl Credentials {
             caller: Caller {
                 entrance,
                 reaches,
-                is_local: is_local(peer),
                 has_port_certificate: !connection.chain.is_empty(),
                 has_client_certificate: subject.is_some(),
                 has_required_login: accepts_login(&server.config, entrance, &schemes),
@@ -90,7 +89,6 @@ impl Credentials {
             caller: Caller {
                 entrance,
                 reaches: [!is_secure, is_secure],
-                is_local: is_local(peer),
                 has_port_certificate: has_certificate,
                 has_client_certificate: has_certificate,
                 has_required_login: accepts_login(&server.config, entrance, scheme.as_slice()),
@@ -141,10 +139,6 @@ impl Credentials {
         caller.rights = rights.ok_or(Refusal::BadCredentials)?;
         authorize(&self.server.config, &caller, action)
     }
-}
-
-fn is_local(peer: IpAddr) -> bool {
-    peer == Ipv4Addr::LOCALHOST || peer == Ipv6Addr::LOCALHOST
 }
 
 fn parse_authorization(request: &Parts) -> Option<Auth> {

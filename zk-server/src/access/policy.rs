@@ -49,9 +49,6 @@ pub(super) struct Caller {
     pub(super) entrance: Entrance,
     /// Whether it could open a socket to the ordinary client port, and to the secure one.
     pub(super) reaches: [bool; 2],
-    /// Whether it connects from 127.0.0.1 or ::1. A proxy does so too, so this grants nothing that
-    /// a client port would refuse.
-    pub(super) is_local: bool,
     /// Whether it has a certificate that the trust store of this entrance accepts.
     pub(super) has_port_certificate: bool,
     /// Whether it has a certificate that the secure client port accepts.
@@ -153,10 +150,9 @@ fn check_entrance(config: &Config, caller: &Caller, action: Action) -> Result<()
         }
         (Entrance::Console, _) => {
             let is_allowed = match config.admin.console {
-                Some(ConsoleMode::Off) => false,
+                None | Some(ConsoleMode::Off) => false,
+                Some(ConsoleMode::ReadOnly) => action != Action::Write,
                 Some(ConsoleMode::Writable) => true,
-                None if config.admin.is_private() && caller.is_local => true,
-                Some(ConsoleMode::ReadOnly) | None => action != Action::Write,
             };
             is_allowed.then_some(()).ok_or(Refusal::ConsoleMode)
         }

@@ -220,7 +220,6 @@ fn caller_with(config: &Config, port: &Port, entrance: Entrance, names: &[&str])
     (passes_tls && names.iter().all(is_possible)).then(|| Caller {
         entrance,
         reaches: port.reaches,
-        is_local: true,
         has_port_certificate: has_certificate,
         has_client_certificate,
         has_required_login: accepts_login(config, entrance, names),

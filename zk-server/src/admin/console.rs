@@ -13,16 +13,18 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
+use axum::routing::any;
 use axum::{Extension, Router};
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryStreamExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
-use zk_console::{BrowserSlot, Transport, VisitorAccess};
+use zk_console::{BrowserSlot, DirectoryListing, Transport, VisitorAccess};
 use zk_proto::quorum::EnsembleConfig;
-use zk_proto::{ServerId, Stat};
+use zk_proto::{ServerId, SessionId, Stat};
 
+use super::console_listing::list_subtrees;
 use crate::access::{Action, Credentials, Entrance};
 use crate::config::ConsoleMode;
 use crate::context::ServerContext;
@@ -40,12 +42,18 @@ const SESSIONS_PER_ADDRESS_MAX: usize = 16;
 const BODY_BYTES_MAX: usize = 2 << 20;
 /// How long one request can delay the others. It exceeds the time limit of the console's client.
 const EXCLUSIVE_RUN_TIMEOUT: Duration = Duration::from_secs(15);
+/// The answer at the addresses of a console that is off.
+const OFF_TEXT: &str = "The web console is off. To switch it on, set admin.console=read-only or \
+    admin.console=writable in zoo.cfg, and restart the server. Everybody who reaches this port can \
+    then use the znodes whose ACLs allow that.\n";
 
 /// Returns the routes of the console. `connections` are the tasks of client connections, to which
 /// the console adds its own.
 pub(crate) fn console_routes(server: Arc<ServerContext>, connections: TaskTracker) -> Router {
-    if server.config.admin.console == Some(ConsoleMode::Off) {
-        return Router::new();
+    if matches!(server.config.admin.console, None | Some(ConsoleMode::Off)) {
+        let hint = any(async || (StatusCode::NOT_FOUND, OFF_TEXT));
+        let routes = Router::new().route("/", hint.clone());
+        return routes.route("/console/{*path}", hint);
     }
     let admission = from_fn_with_state(Arc::clone(&server), admit_visitor);
     let host = Arc::new(ConsoleHost {
@@ -191,6 +199,17 @@ impl zk_console::HostServer for ConsoleHost {
             true
         }
         .boxed()
+    }
+
+    fn list_subtrees(
+        &self,
+        session: SessionId,
+        tops: Vec<String>,
+    ) -> BoxFuture<'_, Vec<DirectoryListing>> {
+        let query = self
+            .server
+            .query_core(move |core| list_subtrees(core, session, tops));
+        query.map(Option::unwrap_or_default).boxed()
     }
 
     fn ensemble(&self) -> BoxFuture<'_, Option<(ServerId, EnsembleConfig)>> {

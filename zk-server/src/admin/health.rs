@@ -10,7 +10,8 @@ use tokio::time::timeout;
 
 use crate::context::ServerContext;
 
-/// How long the loop may take. Its longest iterations take far less.
+/// How long the loop may take. Its longest iterations take far less. After this time, `/livez`
+/// answers with the status 503.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// `/livez`: whether the loop that owns the core still runs. A restart helps a server that fails

@@ -10,6 +10,8 @@
 mod commands;
 #[cfg(feature = "console")]
 pub(crate) mod console;
+#[cfg(feature = "console")]
+mod console_listing;
 mod ensemble;
 mod error;
 mod health;

@@ -148,11 +148,16 @@ async fn write_to_disk(
     caller: &Credentials,
 ) -> Result<Response, AdminError> {
     let begin = |core: &mut Core| core.begin_snapshot().then(|| core.last_zxid());
-    let begun = when_core_is_ready(server, caller, begin).await?;
     let mut newest = server.newest_snapshot.subscribe();
-    let written = newest.wait_for(|newest| newest.is_some_and(|(zxid, _)| zxid >= begun));
-    let written = written.await.ok().and_then(|newest| *newest);
-    let (zxid, bytes) = written.ok_or_else(AdminError::stopping)?;
+    let begun = when_core_is_ready(server, caller, begin).await?;
+    // The outcome of an earlier attempt can have the same zxid.
+    newest.changed().await.map_err(|_| AdminError::stopping())?;
+    let outcome = newest.wait_for(|(zxid, _)| *zxid >= begun).await;
+    let (zxid, bytes) = *outcome.map_err(|_| AdminError::stopping())?;
+    let bytes = bytes.ok_or_else(|| {
+        let text = "dataDir has no room for another snapshot";
+        AdminError::new(StatusCode::INSUFFICIENT_STORAGE, text)
+    })?;
     Ok((
         snapshot_headers(zxid, bytes),
         success_response("snapshot", &()),

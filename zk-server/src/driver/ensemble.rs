@@ -18,7 +18,8 @@ use crate::peers::{
 };
 use crate::stats::LearnerStats;
 
-/// Time for the links to send their last packets when the server stops.
+/// Time for the links to send their last packets when the server stops. The next leader sends the
+/// transactions that a peer has missed.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The links to other servers, and what this iteration has for them.

@@ -38,8 +38,9 @@ use zk_server_core::{Core, Input, InputTime, MemorySample, QuorumInput};
 
 use crate::context::ServerContext;
 use crate::error::ServerError;
+use crate::lifecycle::READY_TEXT;
 use crate::lifecycle::status::ServerStatus;
-use crate::limits::available_memory::ResidentSampler;
+use crate::limits::available_memory::{LimitFollower, ResidentSampler};
 use crate::limits::log_limit::warn_limited;
 use crate::messages::{CoreQuery, ToCore};
 use crate::monitoring::audit::AuditLog;
@@ -55,7 +56,8 @@ const MESSAGES_PER_ITERATION: usize = 256;
 /// While writes wait for the audit log, the loop checks this often whether they may continue.
 const AUDIT_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Time for which a stopping member waits for outstanding transactions. Without a quorum, they
-/// would never be committed. A write can need two round trips of 300 ms and two syncs of 1 s.
+/// would never be committed. A write can need two round trips of 300 ms and two syncs of 1 s. The
+/// clients of unfinished writes get no result.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The loop and the state that it owns.
@@ -206,6 +208,7 @@ struct LoopState {
     /// The core's part of the memory budget.
     charged_bytes: usize,
     resident_sampler: ResidentSampler,
+    limit_follower: LimitFollower,
     /// Set when the server stops. A member then stops at this time at the latest.
     shutdown_deadline: Option<Duration>,
     has_logged_mismatch: bool,
@@ -216,6 +219,7 @@ impl LoopState {
         Self {
             recorder: StatsRecorder::new(Arc::clone(&server), core.state()),
             resident_sampler: ResidentSampler::new(&server.config.core.memory),
+            limit_follower: LimitFollower::new(&server.config.core.memory),
             core,
             server,
             dispatcher,
@@ -347,9 +351,15 @@ impl LoopState {
                 return Err(error);
             }
         };
-        if let Input::SnapshotWritten { zxid, bytes } = input {
-            let newest_snapshot = &self.server.newest_snapshot;
-            newest_snapshot.send_replace(Some((zxid, bytes)));
+        let newest_snapshot = &self.server.newest_snapshot;
+        match input {
+            Input::SnapshotWritten { zxid, bytes } => {
+                newest_snapshot.send_replace((zxid, Some(bytes)));
+            }
+            Input::SnapshotSkipped { zxid } => {
+                newest_snapshot.send_replace((zxid, None));
+            }
+            _ => {}
         }
         self.handle_input(now, input);
         Ok(())
@@ -408,6 +418,9 @@ impl LoopState {
 
     /// Handles all deadlines that have passed. This includes the turn of the core's scheduler.
     fn on_tick(&mut self, now: InputTime) {
+        if let Some(memory_bytes) = self.limit_follower.check_if_due(now.monotonic) {
+            self.handle_input(now, Input::MemoryResized(memory_bytes));
+        }
         let client_bytes = self.server.memory.used_bytes();
         let estimated_bytes = self.core.tree().memory_bytes() + client_bytes as u64;
         let sampler = &mut self.resident_sampler;
@@ -513,6 +526,7 @@ impl LoopState {
         let leader = status.leader.map(|leader| leader.0);
         if status.is_serving {
             info!(leader, "serving clients");
+            info!("{READY_TEXT}");
         } else if before.is_serving {
             info!("no longer serving clients");
         } else if leader.is_some() {

@@ -117,8 +117,8 @@ fn add_protections(config: &Config, lines: &mut SettingLines) {
         ignored.filter(|keys| !keys.is_empty()),
     );
     lines.add("acceptsSasl", config.sasl.clients.is_some());
-    let session_passwords = match config.effective_session_passwords() {
-        SessionPasswords::APACHE | SessionPasswords::APACHE_FOR_ALL => "apache",
+    let session_passwords = match config.core.session_passwords {
+        SessionPasswords::APACHE_FOR_ALL => "apache",
         SessionPasswords::RANDOM => "random",
         passwords => {
             // This shows different secrets. Each client receives a whole password anyway.

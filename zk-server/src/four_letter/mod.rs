@@ -293,3 +293,14 @@ pub(crate) async fn query_if_serving<T: Send + 'static>(
     let answer = server.query_core(|core| core.is_serving().then(|| query(core)));
     answer.await.flatten().ok_or(NotServing)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_configuration_knows_the_same_words() {
+        let words = FourLetterWord::ALL.map(FourLetterWord::as_str);
+        assert_eq!(words, zk_startup::config::FOUR_LETTER_WORDS);
+    }
+}

@@ -44,7 +44,8 @@ use crate::security::Security;
 use crate::stats::ServerStats;
 use crate::storage::{StorageJoinHandle, StorageThread};
 
-/// Time for clients to receive their last replies when the server stops.
+/// Time for clients to receive their last replies when the server stops. After this time, the
+/// server logs a warning and stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The values that all instances of one server share.
@@ -244,7 +245,10 @@ impl ServerInstance {
 fn log_start(server: &ServerContext, local_addrs: [Option<SocketAddr>; 2]) {
     let [address, secure_address] = local_addrs.map(|address| address.map(display));
     match &server.config.membership {
-        None => info!(address, secure_address, "serving"),
+        None => {
+            info!(address, secure_address, "serving");
+            info!("{}", super::READY_TEXT);
+        }
         Some(membership) => {
             let server = membership.id.0;
             info!(

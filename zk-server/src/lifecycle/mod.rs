@@ -8,3 +8,7 @@ pub(crate) mod restore;
 pub(crate) mod server;
 pub(crate) mod status;
 pub(crate) mod supervisor;
+
+/// The log has this text each time that the server begins to serve clients, and in no other line.
+/// The guide promises it to test suites.
+pub(crate) const READY_TEXT: &str = "ready to accept connections";

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use tracing::error;
+use tracing::{error, info};
 use zk_server_core::MemoryPlan;
 use zk_server_core::tree::Tree;
 
@@ -17,6 +17,8 @@ const TREE_WARNING_PERCENT: u64 = 70;
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// A leak cannot fragment much memory in this time.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// Reading the limit opens several files.
+const LIMIT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Reads the resident memory for the core.
 #[derive(Debug)]
@@ -46,6 +48,33 @@ impl ResidentSampler {
         self.estimated_bytes_min = 0;
         self.next_sample_at = now + SAMPLE_INTERVAL;
         resident_bytes()?.try_into().ok()
+    }
+}
+
+/// Follows the limit of the process, which Docker, systemd and Kubernetes can change.
+#[derive(Debug)]
+pub(crate) struct LimitFollower {
+    /// `None` if the plan has only a part of the process, as in an embedded server.
+    memory_bytes: Option<u64>,
+    next_check_at: Duration,
+}
+
+impl LimitFollower {
+    pub(crate) fn new(plan: &MemoryPlan) -> Self {
+        Self {
+            memory_bytes: memory_limit_bytes().filter(|&bytes| bytes == plan.memory_bytes as u64),
+            next_check_at: Duration::ZERO,
+        }
+    }
+
+    /// Returns the limit if it has changed.
+    pub(crate) fn check_if_due(&mut self, now: Duration) -> Option<usize> {
+        let old_bytes = self.memory_bytes.filter(|_| now >= self.next_check_at)?;
+        self.next_check_at = now + LIMIT_INTERVAL;
+        let memory_bytes = memory_limit_bytes().filter(|&bytes| bytes != old_bytes)?;
+        info!(old_bytes, memory_bytes, "the memory limit has changed");
+        self.memory_bytes = Some(memory_bytes);
+        memory_bytes.try_into().ok()
     }
 }
 

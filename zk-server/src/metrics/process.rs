@@ -1,7 +1,5 @@
 //! Resources of this process, as the operating system reports them.
 
-use std::sync::LazyLock;
-
 use sysinfo::{MemoryRefreshKind, ProcessRefreshKind, ProcessesToUpdate, System, get_current_pid};
 
 /// Resources of the process. A value is `None` where the system does not report it.
@@ -55,12 +53,14 @@ impl ProcessStats {
     }
 }
 
-/// The memory that this process may use. Only the first call reads it, because that also counts all
-/// open files.
+/// The memory that this process may use now. This is much cheaper than [`ProcessStats::read`].
 pub(crate) fn memory_limit_bytes() -> Option<u64> {
-    static BYTES: LazyLock<Option<u64>> =
-        LazyLock::new(|| ProcessStats::read_blocking()?.memory_bytes_max);
-    *BYTES
+    let (pid, mut system) = (get_current_pid().ok()?, System::new().ok()?);
+    system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
+    let kind = ProcessRefreshKind::nothing().without_tasks();
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, kind);
+    let limits = system.process(pid)?.cgroup_limits();
+    Some(limits.map_or(system.total_memory(), |limits| limits.total_memory))
 }
 
 /// The memory that this process may use and does not use yet. This function blocks.

@@ -25,7 +25,8 @@ use crate::mutex::lock;
 /// The file in `dataDir` with the time of the last backup, in decimal seconds since 1970.
 const LAST_BACKUP_FILE: &str = "lastBackup";
 const LAST_BACKUP_BYTES_MAX: usize = 32;
-/// The time that a caller waits for the disk.
+/// The time that a caller waits for the disk. After this time, a size counts as unknown. A slower
+/// write of `lastBackup` causes a warning, and continues.
 const ACCESS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The threads that a hanging disk can block. Further accesses wait for one of them.
 const THREADS_MAX: usize = 8;

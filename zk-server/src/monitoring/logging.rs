@@ -29,7 +29,8 @@ use super::expiry_log::EXPIRY;
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// The memory that a waiting line needs in addition to its text.
 const LINE_OVERHEAD_BYTES: usize = 48;
-/// When the binary ends, it gives up on a reader that takes no line for this time.
+/// When the binary ends, it gives up on a reader that takes no line for this time. The last lines
+/// are then lost.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The target of audit lines, and the name of their thread.
 const AUDIT: &str = "audit";

@@ -30,7 +30,8 @@ use crate::security::accept_with;
 /// The time limit for a TLS handshake, and for a login. A JVM that has just started is slow, and so
 /// may be a KDC.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(15);
-/// A server that authenticates does so at once. Another one may send nothing for a long time.
+/// A server that authenticates does so at once. Another one may send nothing for a long time. After
+/// this time, the peer counts as unauthenticated.
 const OPTIONAL_LOGIN_WAIT: Duration = Duration::from_secs(1);
 
 impl PeerContext {

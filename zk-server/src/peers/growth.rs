@@ -24,7 +24,8 @@ use crate::config::{Config, ListenAddress};
 use crate::context::ServerContext;
 use crate::monitoring::probe::secure_stream;
 
-/// The time limit for looking up the own host.
+/// The time limit for looking up the own host. A slower look-up only makes the election port open
+/// later.
 const BIND_TIMEOUT: Duration = Duration::from_secs(2);
 /// The time limit for DNS and TCP. It allows two lost packets of TCP.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);

@@ -14,7 +14,8 @@ use super::{FromPeer, PeerContext};
 use crate::limits::log_limit::warn_limited;
 use crate::mutex::lock;
 
-/// The time limit for all look-ups of one period. Writes and pings wait meanwhile.
+/// The time limit for all look-ups of one period. Writes and pings wait meanwhile. After the limit,
+/// the leader compares only the names.
 const LOOKUPS_TIMEOUT: Duration = Duration::from_millis(500);
 const BUDGET_PERIOD: Duration = Duration::from_secs(2);
 /// Each look-up occupies a thread.

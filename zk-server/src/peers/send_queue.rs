@@ -16,7 +16,8 @@ use super::LinkTraffic;
 use crate::mutex::lock;
 use crate::stats::LearnerStats;
 
-/// Time for the other server to receive the last packets.
+/// Time for the other server to receive the last packets. If that server misses transactions, it
+/// receives them when it synchronizes again.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An item for another server.

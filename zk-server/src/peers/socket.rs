@@ -25,7 +25,8 @@ use crate::net::{listen, resolve};
 const BACKLOG: u32 = 1_024;
 /// Pause between two attempts to listen.
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Delay between the attempts to connect to the addresses of one server.
+/// Delay between the attempts to connect to the addresses of one server. It may be shorter than a
+/// round trip, because the earlier attempts continue.
 const DIAL_STAGGER_DELAY: Duration = Duration::from_millis(100);
 /// Maximum number of connections per port that have not identified themselves. A member does so at
 /// once.

@@ -30,6 +30,7 @@ use super::process::ProcessUsage;
 use super::report::{BenchReport, LatencyHistograms};
 use super::wire::BenchConnection;
 use super::{BenchArgs, BenchTarget, Workload, connect, fanout, idle, lock, pipeline};
+use crate::shell::words::as_argument;
 
 /// The number of sessions that a thread opens at the same time.
 const CONCURRENT_CONNECTS_MAX: usize = 64;
@@ -421,6 +422,7 @@ async fn create_nodes(shared: &SharedRunState) -> anyhow::Result<CreatedNodes> {
         pipeline::create_keys(&mut connection, &shared.args, &session, 0..needed)
             .await
             .with_context(|| {
+                let root = as_argument(root);
                 format!("cannot make znodes: try another --path, or zk deleteall {root}")
             })?;
         created.keys = needed;

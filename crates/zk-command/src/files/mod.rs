@@ -1,5 +1,6 @@
 //! `zk files`: the tools for a server's data files.
 
+mod deletion_search;
 mod diff;
 mod largest;
 mod purge;

@@ -12,6 +12,7 @@ use zk_storage::{QuarantineKind, QuarantineStore, QuarantinedCopy, RealFileSyste
 
 use crate::error::{CliError, Result, usage_error};
 use crate::output::{Printable, Printer};
+use crate::shell::words::as_argument;
 
 /// The commands of `quarantine`.
 #[derive(Debug, Subcommand)]
@@ -94,9 +95,10 @@ impl CopyArgs {
 }
 
 fn read_command(copy: &QuarantinedCopy) -> String {
-    let (data, logs) = (copy.data_dir.display(), copy.data_log_dir.display());
+    let argument = |path: &Path| as_argument(&path.to_string_lossy());
+    let (data, logs) = (argument(&copy.data_dir), argument(&copy.data_log_dir));
     match (copy.kind, &copy.files[..]) {
-        (QuarantineKind::Truncated, [(log, _)]) => format!("zk files txnlog {}", log.display()),
+        (QuarantineKind::Truncated, [(log, _)]) => format!("zk files txnlog {}", argument(log)),
         _ if copy.data_dir == copy.data_log_dir => format!("zk restore {data} --output copy.zk"),
         _ => format!("zk restore {data} --logs {logs} --output copy.zk"),
     }

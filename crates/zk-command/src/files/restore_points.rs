@@ -1,25 +1,20 @@
 //! `zk files restore-points`: shows which earlier states the files of a server can rebuild.
-//! It prints one range for each replaced copy, and then the range of the server's own files.
+//! It prints the ranges of each replaced copy, and then those of the server's own files.
 
-use std::collections::BTreeMap;
-use std::mem;
-use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
 use jiff::Timestamp;
 use serde_json::json;
-use zk_proto::{SessionId, Txn, TxnHeader, TxnRecord, Zxid};
+use zk_proto::{TxnHeader, Zxid};
 use zk_startup::backup::BackupError;
 use zk_storage::{RealFileSystem, RestorePoint, StoredHistory};
 
+use super::deletion_search::{DeletionBatch, UndoPoint, find_deletions};
 use crate::error::{CliError, Result, print_notice};
 use crate::output::{HexId, Printer, TextOrJson};
 use crate::parse::parse_znode_path;
-
-/// Two deletions of a session belong to one `deleteall` if they are at most this far apart.
-const DELETEALL_PAUSE_MS_MAX: i64 = 10_000;
 
 /// Options of `restore-points`.
 #[derive(Debug, Args)]
@@ -41,11 +36,16 @@ pub(crate) fn run(args: &RestorePointsArgs, out: Printer) -> Result {
     let mut histories = own.replaced_copies().map_err(BackupError::from)?;
     histories.push(own);
     let mut oldest_point = None;
+    let mut previous_end: Option<RestorePoint> = None;
     for history in &histories {
-        if let Some([oldest, newest]) = history.restore_points().map_err(BackupError::from)? {
+        for [oldest, newest] in history.restore_ranges().map_err(BackupError::from)? {
+            if let Some(last) = previous_end.filter(|last| last.zxid.next() < oldest.zxid) {
+                print_gap(last.zxid, oldest.zxid, out);
+            }
             out.print(&describe_point("oldest", oldest, history))?;
             out.print(&describe_point("newest", newest, history))?;
             oldest_point.get_or_insert(oldest);
+            previous_end = Some(newest);
         }
     }
     let Some(oldest_point) = oldest_point else {
@@ -55,15 +55,30 @@ pub(crate) fn run(args: &RestorePointsArgs, out: Printer) -> Result {
             args.source.display()
         )));
     };
-    if histories.len() > 1 {
-        let notice = "this member may have missed transactions between these ranges: if the \
-                      mistake is not in its files, try another member";
-        print_notice(out.is_json(), format_args!("{notice}"));
+    // A leader's snapshot has no range until a transaction follows it.
+    let own_start = histories
+        .last()
+        .map(StoredHistory::oldest_snapshot)
+        .transpose();
+    let own_start = own_start.map_err(BackupError::from)?.flatten();
+    if let Some((last, start)) = previous_end
+        .zip(own_start)
+        .filter(|(last, start)| last.zxid < *start)
+    {
+        print_gap(last.zxid, start, out);
     }
     match &args.deleted {
         Some(path) => print_deletions(&histories, path, oldest_point, out),
         None => Ok(()),
     }
+}
+
+fn print_gap(last: Zxid, next: Zxid, out: Printer) {
+    let notice = format_args!(
+        "gap: this member may have missed transactions between the zxids {last} and {next}: for a \
+         state in between, try another member"
+    );
+    print_notice(out.is_json(), notice);
 }
 
 fn print_deletions(
@@ -75,7 +90,7 @@ fn print_deletions(
     let mut has_found = false;
     for history in histories {
         for deletion in find_deletions(history, path).map_err(BackupError::from)? {
-            out.print(&deletion.describe(path, history))?;
+            out.print(&describe_deletion(&deletion, path, history))?;
             has_found = true;
         }
     }
@@ -89,134 +104,34 @@ fn print_deletions(
     )))
 }
 
-/// Consecutive deletions of one session in the subtree, as `deleteall` sends them.
-#[derive(Debug)]
-struct DeletionBatch {
-    /// The last of the transactions.
-    header: TxnHeader,
-    /// Whether that transaction deleted the znode itself. Otherwise only descendants were deleted.
-    includes_top: bool,
-    /// The last transaction before the session began to delete the descendants of the znode. `None`
-    /// if the files cannot rebuild that state.
-    zxid_before: Option<Zxid>,
-}
-
-impl DeletionBatch {
-    fn describe(&self, path: &str, history: &StoredHistory) -> TextOrJson {
-        let TxnHeader { zxid, session, .. } = self.header;
-        let time = format_time(self.header.time_ms);
-        let advice = match self.zxid_before {
-            Some(before) => format!("undo it with --to-zxid {before}"),
-            None => "the state before it is too old".to_owned(),
-        };
-        let what = if self.includes_top {
-            path.to_owned()
-        } else {
-            format!("descendants of {path}")
-        };
-        let place = describe_copy(history);
-        TextOrJson {
-            text: format!(
-                "session {session} deleted {what} at {time}, zxid {zxid}{place}: {advice}"
-            ),
-            json: json!({
-                "deleted": path,
-                "only_descendants": !self.includes_top,
-                "time": time,
-                "zxid": HexId(zxid.0),
-                "session": HexId(session.0),
-                "to_zxid": self.zxid_before.map(|zxid| HexId(zxid.0)),
-                "copy": copy_path(history),
-            }),
+fn describe_deletion(deletion: &DeletionBatch, path: &str, history: &StoredHistory) -> TextOrJson {
+    let TxnHeader { zxid, session, .. } = deletion.header;
+    let time = format_time(deletion.header.time_ms);
+    let (advice, to_zxid) = match deletion.undo_point {
+        UndoPoint::Zxid(before) => (format!("undo it with --to-zxid {before}"), Some(before)),
+        UndoPoint::TooOld => ("the state before it is too old".to_owned(), None),
+        UndoPoint::Unknown => {
+            let text = "it may have begun in transactions that this member lacks, so try another";
+            (text.to_owned(), None)
         }
-    }
-}
-
-/// Follows the deletions in one subtree through the transactions.
-#[derive(Debug)]
-struct DeletionSearch<'a> {
-    path: &'a str,
-    /// The newest state that the search has passed.
-    last_zxid: Option<Zxid>,
-    /// The newest deletion of each session that may be in the middle of a `deleteall`.
-    in_progress: BTreeMap<SessionId, DeletionBatch>,
-    found: Vec<DeletionBatch>,
-}
-
-impl DeletionSearch<'_> {
-    fn on_txn(&mut self, record: &TxnRecord) {
-        let header = record.header;
-        let previous_zxid = self.last_zxid.replace(header.zxid);
-        let deleted = deleted_paths(&record.txn);
-        if !deleted.iter().any(|path| self.is_in_subtree(path)) {
-            return;
-        }
-        let includes_top = deleted.contains(&self.path);
-        if !includes_top && matches!(record.txn, Txn::CloseSession { .. }) {
-            // Ephemeral descendants end with their session, and no restore creates them.
-            return;
-        }
-        let ended = self.in_progress.extract_if(.., |_, earlier| {
-            header.time_ms.saturating_sub(earlier.header.time_ms) > DELETEALL_PAUSE_MS_MAX
-        });
-        self.found.extend(ended.map(|(_, deletion)| deletion));
-        let zxid_before = match self.in_progress.remove(&header.session) {
-            Some(earlier) => earlier.zxid_before,
-            None => previous_zxid.filter(|&previous| previous < header.zxid),
-        };
-        let deletion = DeletionBatch {
-            header,
-            includes_top,
-            zxid_before,
-        };
-        if includes_top {
-            self.found.push(deletion);
-            self.finish_deletions();
-        } else {
-            self.in_progress.insert(header.session, deletion);
-        }
-    }
-
-    fn finish_deletions(&mut self) {
-        let ended = mem::take(&mut self.in_progress);
-        self.found.extend(ended.into_values());
-    }
-
-    fn is_in_subtree(&self, path: &str) -> bool {
-        let rest = path.strip_prefix(self.path.trim_end_matches('/'));
-        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    }
-}
-
-fn find_deletions(
-    history: &StoredHistory,
-    path: &str,
-) -> std::result::Result<Vec<DeletionBatch>, zk_storage::IoError> {
-    let mut search = DeletionSearch {
-        path,
-        last_zxid: history.oldest_snapshot()?,
-        in_progress: BTreeMap::new(),
-        found: Vec::new(),
     };
-    history.visit_restorable_txns(|record| {
-        search.on_txn(record);
-        ControlFlow::Continue(())
-    })?;
-    search.finish_deletions();
-    search.found.sort_by_key(|deletion| deletion.header.zxid);
-    Ok(search.found)
-}
-
-fn deleted_paths(txn: &Txn) -> Vec<&str> {
-    match txn {
-        Txn::Delete { path } => vec![path],
-        Txn::CloseSession { paths: Some(paths) } => paths.iter().map(String::as_str).collect(),
-        // A multi with an error has changed nothing.
-        Txn::Multi(parts) if !parts.iter().any(|(_, part)| matches!(part, Txn::Error(_))) => parts
-            .iter()
-            .flat_map(|(_, part)| deleted_paths(part))
-            .collect(),
-        _ => Vec::new(),
+    let what = if deletion.includes_top {
+        path.to_owned()
+    } else {
+        format!("descendants of {path}")
+    };
+    let place = describe_copy(history);
+    TextOrJson {
+        text: format!("session {session} deleted {what} at {time}, zxid {zxid}{place}: {advice}"),
+        json: json!({
+            "deleted": path,
+            "only_descendants": !deletion.includes_top,
+            "time": time,
+            "zxid": HexId(zxid.0),
+            "session": HexId(session.0),
+            "to_zxid": to_zxid.map(|zxid| HexId(zxid.0)),
+            "copy": copy_path(history),
+        }),
     }
 }
 

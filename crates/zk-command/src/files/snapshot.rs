@@ -13,7 +13,9 @@ use zk_storage::{
 
 use super::{corrupt_file_error, unreadable_file_error};
 use crate::error::CliError;
-use crate::output::{AclEntry, DataEncoding, HexId, JsonStat, Printable, Printer, TextOrJson};
+use crate::output::{
+    AclEntry, DataEncoding, Escaped, HexId, JsonStat, Printable, Printer, TextOrJson,
+};
 use crate::verbs::dump::DumpLine;
 
 /// Options of `snapshot`.
@@ -133,7 +135,8 @@ impl Printable for SnapshotNodeOutput {
         writeln!(out, "----\n{}", self.node.path)?;
         self.stat.write_text(out)?;
         for entry in &self.node.acl {
-            writeln!(out, "acl = {}:{}:{}", entry.scheme, entry.id, entry.perms)?;
+            let (scheme, id) = (Escaped(&entry.scheme), Escaped(&entry.id));
+            writeln!(out, "acl = {scheme}:{id}:{}", entry.perms)?;
         }
         match &self.data_to_print {
             Some(data) => {

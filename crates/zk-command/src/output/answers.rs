@@ -2,12 +2,13 @@
 
 use std::io::{self, Write};
 
-use serde::Serialize;
+use serde::{Serialize, Serializer};
+use serde_json::json;
 use zk_client::WatchEvent;
 use zk_proto::{Acl, Stat, StatPersisted, Zxid};
 
 use super::date::format_date;
-use super::{DataEncoding, HexId, JsonData, Printable};
+use super::{DataEncoding, Escaped, HexId, JsonData, Printable, escape_field, with_data_field};
 use crate::acl::format_perms;
 
 /// A Stat in JSON, with the field names of Apache ZooKeeper. Snapshots do not contain the number of
@@ -137,6 +138,30 @@ impl Printable for NodeOutput {
         self.encoding.write(&self.data, out)?;
         write_stat(self.stat.as_ref(), out)
     }
+
+    fn write_for_pipe(&self, out: &mut dyn Write) -> io::Result<()> {
+        self.write_text(out)
+    }
+}
+
+/// An item of a queue.
+#[derive(Debug)]
+pub(crate) struct ItemOutput<'a>(pub(crate) &'a [u8]);
+
+impl Serialize for ItemOutput<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        with_data_field(json!({}), "item", self.0).serialize(out)
+    }
+}
+
+impl Printable for ItemOutput<'_> {
+    fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out, "{}", escape_field(self.0))
+    }
+
+    fn write_for_pipe(&self, out: &mut dyn Write) -> io::Result<()> {
+        DataEncoding::Raw.write(self.0, out)
+    }
 }
 
 /// The sorted children of a znode.
@@ -206,7 +231,7 @@ impl AclOutput {
 impl Printable for AclOutput {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         for entry in &self.acl {
-            writeln!(out, "'{},'{}", entry.scheme, entry.id)?;
+            writeln!(out, "'{},'{}", Escaped(&entry.scheme), Escaped(&entry.id))?;
             writeln!(out, ": {}", entry.perms)?;
         }
         write_stat(self.stat.as_ref(), out)

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// The format of data in text output.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,11 +92,22 @@ impl JsonData {
     }
 }
 
-/// Reads base64.
+/// Adds data to a JSON object. The field is `name` for UTF-8, and `<name>_base64` otherwise.
+pub(crate) fn with_data_field(mut json: Value, name: &str, data: &[u8]) -> Value {
+    if let Value::Object(fields) = &mut json {
+        match str::from_utf8(data) {
+            Ok(text) => fields.insert(name.to_owned(), text.into()),
+            Err(_) => fields.insert(format!("{name}_base64"), STANDARD.encode(data).into()),
+        };
+    }
+    json
+}
+
+/// Reads base64, which may have several lines.
 pub(crate) fn decode_base64(text: &str) -> Result<Vec<u8>, String> {
     STANDARD
-        .decode(text)
-        .map_err(|error| format!("{text:?} is not base64: {error}"))
+        .decode(String::from_iter(text.split_ascii_whitespace()))
+        .map_err(|error| format!("the data is not base64: {error}"))
 }
 
 #[cfg(test)]

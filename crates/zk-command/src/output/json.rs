@@ -2,12 +2,15 @@
 
 use serde_json::value::{RawValue, to_raw_value};
 
-/// Returns JSON without line ends and tabs. Data that is not JSON becomes a JSON string.
+use super::escape_json;
+
+/// Returns JSON without control characters. Data that is not JSON becomes a JSON string.
 pub(crate) fn to_json_line(data: &str) -> Box<RawValue> {
     let line = match serde_json::from_str::<&RawValue>(data) {
         // Valid JSON has these characters only between its tokens.
         Ok(json) => RawValue::from_string(json.get().replace(['\n', '\r', '\t'], " ")),
         Err(_) => to_raw_value(data),
     };
-    line.expect("both arms produce valid JSON")
+    let line = line.and_then(|line| RawValue::from_string(escape_json(line.get()).into_owned()));
+    line.expect("each step produces valid JSON")
 }

@@ -3,28 +3,42 @@
 mod answers;
 mod data;
 mod date;
+mod escape;
 mod id;
 mod json;
 mod spinner;
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
+use std::sync::LazyLock;
 
 use serde::Serialize;
 
 pub(crate) use answers::{
-    AclEntry, AclOutput, ChildrenOutput, CountOutput, CreatedOutput, EventOutput, JsonStat,
-    MessageOutput, NodeOutput, StatOutput, TextOrJson,
+    AclEntry, AclOutput, ChildrenOutput, CountOutput, CreatedOutput, EventOutput, ItemOutput,
+    JsonStat, MessageOutput, NodeOutput, StatOutput, TextOrJson,
 };
-pub(crate) use data::{DataEncoding, JsonData, decode_base64};
+pub(crate) use data::{DataEncoding, JsonData, decode_base64, with_data_field};
 pub(crate) use date::{format_date, to_unix_ms};
+pub(crate) use escape::{Escaped, escape_field, escape_json, escape_lines};
 pub(crate) use id::HexId;
 pub(crate) use json::to_json_line;
 pub(crate) use spinner::start_spinner;
 
 /// An answer that can be printed.
 pub(crate) trait Printable: Serialize {
-    /// Writes the text, with a line end.
+    /// Writes the text, with a line end. The printer [escapes](escape) it.
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()>;
+
+    /// Writes the text for a pipe or a file. An answer that is data writes its exact bytes.
+    fn write_for_pipe(&self, out: &mut dyn Write) -> io::Result<()> {
+        write_escaped(self, out)
+    }
+}
+
+fn write_escaped(answer: &(impl Printable + ?Sized), out: &mut dyn Write) -> io::Result<()> {
+    let mut text = Vec::new();
+    answer.write_text(&mut text)?;
+    out.write_all(escape_lines(&text).as_bytes())
 }
 
 /// Prints answers as text or as JSON.
@@ -44,7 +58,15 @@ impl Printer {
 
     /// Prints an answer to standard output.
     pub(crate) fn print(self, answer: &impl Printable) -> io::Result<()> {
-        self.write(answer, &mut io::stdout().lock())
+        static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
+        let mut stdout = io::stdout().lock();
+        if self.json || *IS_TERMINAL {
+            return self.write(answer, &mut stdout);
+        }
+        let mut bytes = Vec::new();
+        answer.write_for_pipe(&mut bytes)?;
+        stdout.write_all(&bytes)?;
+        stdout.flush()
     }
 
     /// Prints a JSON document about a completed operation. In text mode it prints nothing, because
@@ -59,16 +81,14 @@ impl Printer {
         })
     }
 
-    /// Writes an answer to `out` in one piece.
+    /// Writes an answer to `out` in one piece, and escaped as for a terminal.
     pub(crate) fn write(self, answer: &impl Printable, out: &mut dyn Write) -> io::Result<()> {
-        let mut bytes = Vec::new();
         if self.json {
-            serde_json::to_writer(&mut bytes, answer)?;
-            bytes.push(b'\n');
+            let line = serde_json::to_string(answer)? + "\n";
+            out.write_all(escape_json(&line).as_bytes())?;
         } else {
-            answer.write_text(&mut bytes)?;
+            write_escaped(answer, out)?;
         }
-        out.write_all(&bytes)?;
         out.flush()
     }
 }

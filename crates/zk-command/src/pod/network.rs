@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
@@ -28,7 +28,6 @@ use super::{ChartPod, REQUEST_TIMEOUT};
 use crate::security::Connector;
 
 const ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-const API_HOST: &str = "kubernetes.default.svc";
 const ADMIN_PORT: u16 = 8080;
 const HTTP_ANSWER_BYTES_MAX: u64 = 1 << 20;
 /// The time for each of the two steps of a report. Both fit into the caller's [`REQUEST_TIMEOUT`].
@@ -188,9 +187,17 @@ async fn read_object(path: &str) -> Result<Option<String>> {
         let account = Path::new(ACCOUNT_DIR);
         let token = read_text(&account.join("token"))?;
         let tls = TlsConfig::default().trust_store(StoreFile::new(account.join("ca.crt")));
-        let socket = Connector::new(Some(tls))?.connect(API_HOST, 443).await?;
+        // Kubernetes promises a valid certificate only for this address.
+        let variable = |name| std::env::var(name).with_context(|| format!("cannot read {name}"));
+        let host = variable("KUBERNETES_SERVICE_HOST")?;
+        let port = variable("KUBERNETES_SERVICE_PORT")?.parse()?;
+        let socket = Connector::new(Some(tls))?.connect(&host, port).await?;
+        let authority = match host.parse() {
+            Ok(address) => SocketAddr::new(address, port).to_string(),
+            Err(_) => format!("{host}:{port}"),
+        };
         let token = token.trim();
-        let headers = format!("Host: {API_HOST}\r\nAuthorization: Bearer {token}\r\n");
+        let headers = format!("Host: {authority}\r\nAuthorization: Bearer {token}\r\n");
         send_get(socket, path, &headers).await?.into_object()
     };
     let answer = timeout(REQUEST_TIMEOUT, request).await;

@@ -4,20 +4,19 @@
 mod directories;
 mod subtree;
 
-use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::{ArgGroup, Args};
 use jiff::Timestamp;
 use zk_proto::Zxid;
-use zk_startup::backup::{Backup, BackupError, ReplayEnd, RestoreTicket, find_history};
+use zk_startup::backup::{Backup, BackupError, ReplayEnd, RestoreTicket, find_history, find_time};
 use zk_storage::{RealFileSystem, StoredHistory};
 
 use crate::backup::{PendingFile, check_consistency, print_summary, with_spinner};
-use crate::error::{Result, print_notice, usage_error};
+use crate::error::{CliError, Result, print_notice, usage_error};
 use crate::options::GlobalOptions;
-use crate::parse::{parse_hex, parse_znode_path};
+use crate::parse::{parse_hex, parse_time, parse_znode_path};
 use crate::runtime::block_on;
 pub(crate) use directories::restore_first_member;
 use subtree::SubtreeArgs;
@@ -35,10 +34,11 @@ pub(crate) struct RestoreArgs {
     /// End the replay after this transaction, in hexadecimal
     #[arg(long, value_parser = parse_hex, value_name = "ZXID", conflicts_with = "to_time")]
     to_zxid: Option<i64>,
-    /// End the replay at this time on the leader's clock, such as 2030-01-31T09:30:00Z
-    #[arg(long, value_name = "TIME")]
+    /// End the replay at this time on the leader's clock, such as 2030-01-31T09:30:00Z, or as zk
+    /// prints it
+    #[arg(long, value_parser = parse_time, value_name = "TIME")]
     to_time: Option<Timestamp>,
-    /// Accept data whose digest shows that the ensemble never had exactly this tree
+    /// Accept data whose files show that the ensemble never had exactly this tree
     #[arg(long)]
     allow_inconsistent: bool,
     /// Restore the stopped server with this zoo.cfg, and print a ticket. Start no member until
@@ -67,6 +67,17 @@ pub(crate) struct RestoreArgs {
 
 pub(crate) fn run(options: &GlobalOptions, args: &RestoreArgs) -> Result {
     let (backup, newest_zxid) = with_spinner("reading the source", || read_source(options, args))?;
+    if let Some(exact) = backup
+        .next_exact_zxid()
+        .filter(|_| !args.allow_inconsistent)
+    {
+        return Err(CliError::InvalidData(format!(
+            "the state at zxid {} is inconsistent, because Apache's server applied later writes \
+             while it wrote the snapshot: the nearest exact state is --to-zxid {exact}, and \
+             another member may have the requested one",
+            backup.zxid()
+        )));
+    }
     check_consistency(options, backup.summary(), args.allow_inconsistent)?;
     if let Some(top) = &args.subtree {
         block_on(subtree::restore(
@@ -90,16 +101,11 @@ pub(crate) fn run(options: &GlobalOptions, args: &RestoreArgs) -> Result {
 /// Returns the requested state, and the newest zxid that the source shows. The second can be
 /// after the end of the replay.
 fn read_source(options: &GlobalOptions, args: &RestoreArgs) -> Result<(Backup, Zxid)> {
-    let end = match (args.to_zxid, args.to_time) {
-        (Some(zxid), _) => ReplayEnd::Zxid(Zxid(zxid)),
-        (None, Some(time)) => ReplayEnd::TimeMs(time.as_millisecond()),
-        (None, None) => ReplayEnd::EndOfLogs,
-    };
     let source = args.source.as_path();
     let (file, data_dir, log_dir) = match args.logs.as_deref() {
         logs if source.is_dir() => (None, source, logs.unwrap_or(source)),
         Some(logs) => (Some(source), logs, logs),
-        None if end == ReplayEnd::EndOfLogs => {
+        None if args.to_zxid.is_none() && args.to_time.is_none() => {
             let backup = Backup::read_file(&RealFileSystem, source)?;
             let zxid = backup.zxid();
             return Ok((backup, zxid));
@@ -109,6 +115,11 @@ fn read_source(options: &GlobalOptions, args: &RestoreArgs) -> Result<(Backup, Z
     let history = StoredHistory::open(Arc::new(RealFileSystem), data_dir, log_dir);
     let mut history = history.map_err(BackupError::from)?;
     let newest_zxid = history.newest_zxid().map_err(BackupError::from)?;
+    let end = match (args.to_zxid, args.to_time) {
+        (Some(zxid), _) => ReplayEnd::Zxid(Zxid(zxid)),
+        (None, Some(time)) => find_time(&history, time.as_millisecond())?,
+        (None, None) => ReplayEnd::EndOfLogs,
+    };
     if file.is_none() {
         history = find_history(history, end)?;
     }
@@ -116,34 +127,7 @@ fn read_source(options: &GlobalOptions, args: &RestoreArgs) -> Result<(Backup, Z
         let notice = format_args!("reading the replaced copy {}", copy.path.display());
         print_notice(options.json, notice);
     }
-    if args.to_time.is_some() {
-        warn_if_time_goes_back(options, &history)?;
-    }
     let backup = Backup::replay(&RealFileSystem, file, &history, end)?;
     let newest_zxid = newest_zxid.max(backup.zxid());
     Ok((backup, newest_zxid))
 }
-
-/// A time is ambiguous after a leader's clock was set back, or if the leaders' clocks differ.
-fn warn_if_time_goes_back(options: &GlobalOptions, history: &StoredHistory) -> Result {
-    let mut latest_ms = i64::MIN;
-    history.visit_restorable_txns(|record| {
-        let header = &record.header;
-        latest_ms = latest_ms.max(header.time_ms);
-        let step_ms = latest_ms.abs_diff(header.time_ms);
-        if step_ms < TIME_STEP_MS_MIN {
-            return ControlFlow::Continue(());
-        }
-        let warning = format_args!(
-            "the times in the log go backwards by {step_ms} ms at zxid {}, so --to-time may choose \
-             the wrong state: use --to-zxid",
-            header.zxid
-        );
-        print_notice(options.json, warning);
-        ControlFlow::Break(())
-    }).map_err(BackupError::from)?;
-    Ok(())
-}
-
-/// A transaction that has waited for a long one can have a slightly earlier time.
-const TIME_STEP_MS_MIN: u64 = 1_000;

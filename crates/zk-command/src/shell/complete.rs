@@ -12,7 +12,8 @@ use tokio::runtime;
 use zk_client::Handle;
 use zk_proto::path::{join, parent_of};
 
-use crate::shell::args::ShellLine;
+use super::args::ShellLine;
+use super::words;
 
 /// How long a key press waits for the server.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(1);
@@ -66,7 +67,11 @@ impl ShellCompleter {
         let paths = children.names.iter().map(|name| join(top, name));
         let mut paths: Vec<String> = paths.filter(|path| path.starts_with(typed)).collect();
         paths.sort_unstable();
-        paths
+        // The editor inserts the common start of the paths, so all of them need the same quote.
+        match paths.iter().any(|path| words::needs_quotes(path)) {
+            true => paths.iter().map(|path| words::quote(path)).collect(),
+            false => paths,
+        }
     }
 }
 
@@ -78,13 +83,6 @@ fn verb_names() -> Vec<String> {
     names.chain(["help".to_owned()]).collect()
 }
 
-/// Returns the word that ends at `position`, and the position where it begins.
-fn word_at(line: &str, position: usize) -> (usize, &str) {
-    let typed = line.get(..position).unwrap_or(line);
-    let start = typed.rfind(char::is_whitespace).map_or(0, |at| at + 1);
-    (start, typed.get(start..).unwrap_or(""))
-}
-
 impl Completer for ShellCompleter {
     type Candidate = String;
 
@@ -94,14 +92,16 @@ impl Completer for ShellCompleter {
         position: usize,
         _context: &rustyline::Context<'_>,
     ) -> rustyline::Result<(usize, Vec<String>)> {
-        let (start, word) = word_at(line, position);
+        let Some((start, word)) = words::last_word(line.get(..position).unwrap_or(line)) else {
+            return Ok((position, Vec::new()));
+        };
         let candidates = if word.starts_with('/') {
-            self.complete_path(word)
+            self.complete_path(&word)
         } else if line
             .get(..start)
             .is_some_and(|before| before.trim().is_empty())
         {
-            let verbs = self.verbs.iter().filter(|verb| verb.starts_with(word));
+            let verbs = self.verbs.iter().filter(|verb| verb.starts_with(&word));
             verbs.map(|verb| format!("{verb} ")).collect()
         } else {
             Vec::new()
@@ -121,14 +121,6 @@ impl rustyline::Helper for ShellCompleter {}
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_word_before_the_cursor_is_completed() {
-        assert_eq!(word_at("ls /a/b", 7), (3, "/a/b"));
-        assert_eq!(word_at("ls /a/b", 4), (3, "/"));
-        assert_eq!(word_at("l", 1), (0, "l"));
-        assert_eq!(word_at("ls ", 3), (3, ""));
-    }
 
     #[test]
     fn all_verbs_of_zkcli_are_completed() {

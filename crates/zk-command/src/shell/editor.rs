@@ -1,4 +1,4 @@
-//! Runs the line editor in its own thread.
+//! Reads the lines of a terminal with an editor, or those of a script, in a thread of its own.
 #![expect(
     clippy::disallowed_methods,
     reason = "starts a thread, reads the environment"
@@ -22,6 +22,8 @@ const HISTORY_FILE_LINES_MAX: usize = 1000;
 /// The input from the terminal.
 pub(super) enum EditorInput {
     Line(String),
+    /// This line of a script cannot be decoded.
+    Undecodable(u32),
     /// The user cancelled the line with ^C.
     Cancelled,
     EndOfInput,
@@ -40,6 +42,18 @@ type Rustyline = rustyline::Editor<ShellCompleter, DefaultHistory>;
 impl LineEditor {
     /// Starts the thread of the line editor.
     pub(super) fn start(completion_handle: CompletionHandle) -> Result<Self> {
+        let (prompts, asked) = blocking::channel();
+        let (typed, lines) = mpsc::channel(1);
+        let mut editor = Self {
+            prompts,
+            lines,
+            printer: None,
+        };
+        if !io::stdin().is_terminal() {
+            std::thread::spawn(move || read_script(&asked, &typed));
+            return Ok(editor);
+        }
+
         let config = Config::builder()
             .completion_type(CompletionType::List)
             .max_history_size(HISTORY_FILE_LINES_MAX)
@@ -51,25 +65,11 @@ impl LineEditor {
             completion_handle,
             tokio::runtime::Handle::current(),
         )));
-        let interactive = io::stdin().is_terminal();
-        let printer = if interactive {
-            Some(
-                rustyline
-                    .create_external_printer()
-                    .map_err(terminal_error)?,
-            )
-        } else {
-            None
-        };
-        let history = history_file().filter(|_| interactive);
-        let (prompts, asked) = blocking::channel();
-        let (typed, lines) = mpsc::channel(1);
+        let printer = rustyline.create_external_printer();
+        editor.printer = Some(Box::new(printer.map_err(terminal_error)?));
+        let history = history_file();
         std::thread::spawn(move || run_editor_loop(rustyline, history.as_ref(), &asked, &typed));
-        Ok(Self {
-            prompts,
-            lines,
-            printer: printer.map(|printer| Box::new(printer) as Box<_>),
-        })
+        Ok(editor)
     }
 
     /// Whether the input comes from a person at a terminal.
@@ -98,6 +98,27 @@ impl LineEditor {
             None => Ok(io::stdout().lock().write_all(text)?),
         }
     }
+}
+
+fn read_script(prompts: &blocking::Receiver<String>, lines: &mpsc::Sender<EditorInput>) {
+    let mut script = zk_text::lines(io::stdin());
+    for _prompt in prompts {
+        let input = match script.next() {
+            Some(Ok(line)) if line.is_valid || is_comment(&line.text) => {
+                EditorInput::Line(line.text)
+            }
+            Some(Ok(line)) => EditorInput::Undecodable(line.number),
+            Some(Err(error)) => EditorInput::Failed(error.into()),
+            None => EditorInput::EndOfInput,
+        };
+        if lines.blocking_send(input).is_err() {
+            return;
+        }
+    }
+}
+
+pub(super) fn is_comment(line: &str) -> bool {
+    line.trim_ascii_start().starts_with('#')
 }
 
 fn run_editor_loop(

@@ -11,7 +11,7 @@
 pub(crate) mod args;
 mod complete;
 mod editor;
-mod words;
+pub(crate) mod words;
 
 use std::io::Write;
 
@@ -19,16 +19,17 @@ use clap::Parser;
 use tokio::sync::mpsc;
 use zk_client::{State, WatchItem};
 
-use crate::error::{Result, usage_error};
+use crate::error::{CliError, Result, usage_error};
 use crate::options::GlobalOptions;
 use crate::output::{EventOutput, MessageOutput, Printer, TextOrJson};
 use crate::parse::normalize_zkcli_options;
 use crate::runtime::{run_reporting_outages, run_until_ctrl_c};
 use crate::session::{self, CliSession};
+use crate::signals::wait_for_ctrl_c;
 use crate::verbs::{self, Verb};
 use args::{OnOff, ShellLine, ShellLineVerb, ShellVerb};
 use complete::CompletionHandle;
-use editor::{EditorInput, LineEditor};
+use editor::{EditorInput, LineEditor, is_comment};
 
 /// The number of lines that `history` prints.
 const PRINTED_HISTORY_LINES: usize = 11;
@@ -51,8 +52,10 @@ enum ShellControlFlow {
     Quit,
 }
 
-/// Reads and runs lines until the end of the input. Returns the exit code of the last line.
-pub(crate) async fn run(options: &GlobalOptions) -> Result<u8> {
+/// Reads and runs lines until the end of the input. Returns the exit code of a script's last line
+/// that has failed. At a terminal, or if only the last line counts, it returns that of the last
+/// line.
+pub(crate) async fn run(options: &GlobalOptions, only_last_line_counts: bool) -> Result<u8> {
     let (events, mut watched) = mpsc::channel(session::QUEUED_EVENTS_MAX);
     let mut shell = Shell {
         options: options.clone(),
@@ -64,7 +67,12 @@ pub(crate) async fn run(options: &GlobalOptions) -> Result<u8> {
         completion_handle: CompletionHandle::default(),
     };
     let mut editor = LineEditor::start(shell.completion_handle.clone())?;
+    let success_resets_code = only_last_line_counts || editor.is_interactive();
     let mut code = 0;
+    let report = |error: CliError| {
+        error.report(options.json);
+        error.exit_code()
+    };
     if editor.is_interactive() {
         eprintln!(
             "Connecting to {}; `help` lists the commands",
@@ -72,8 +80,7 @@ pub(crate) async fn run(options: &GlobalOptions) -> Result<u8> {
         );
     }
     if let Err(error) = shell.connect().await {
-        code = error.exit_code();
-        error.report(options.json);
+        code = report(error);
     }
     'lines: loop {
         editor.prompt(shell.prompt());
@@ -83,7 +90,7 @@ pub(crate) async fn run(options: &GlobalOptions) -> Result<u8> {
                 Some(event) = watched.recv() => {
                     shell.print_event(&mut editor, event)?;
                 }
-                interrupted = tokio::signal::ctrl_c() => {
+                interrupted = wait_for_ctrl_c() => {
                     interrupted?;
                     break EditorInput::EndOfInput;
                 }
@@ -91,19 +98,23 @@ pub(crate) async fn run(options: &GlobalOptions) -> Result<u8> {
         };
         let line = match typed {
             EditorInput::Line(line) => line,
+            EditorInput::Undecodable(number) => {
+                let message = format!("line {number}: {}", zk_text::UNDECODABLE);
+                code = report(CliError::Usage(message));
+                continue;
+            }
             EditorInput::Cancelled => continue,
             EditorInput::Failed(error) => return Err(error),
             EditorInput::EndOfInput => break,
         };
         // Pasted lines arrive together.
-        for line in line.lines() {
-            match shell.run_line(line.trim()).await {
-                Ok(ShellControlFlow::Continue) => code = 0,
+        let lines = line.lines().map(str::trim_ascii);
+        for line in lines.filter(|line| !line.is_empty() && !is_comment(line)) {
+            match shell.run_line(line).await {
+                Ok(ShellControlFlow::Continue) if success_resets_code => code = 0,
+                Ok(ShellControlFlow::Continue) => {}
                 Ok(ShellControlFlow::Quit) => break 'lines,
-                Err(error) => {
-                    code = error.exit_code();
-                    error.report(options.json);
-                }
+                Err(error) => code = report(error),
             }
         }
     }
@@ -169,9 +180,6 @@ impl Shell {
     }
 
     async fn run_line(&mut self, line: &str) -> Result<ShellControlFlow> {
-        if line.is_empty() {
-            return Ok(ShellControlFlow::Continue);
-        }
         let mut line = line.to_owned();
         let mut verb = parse_line(&line)?;
         if let Some(ShellLineVerb::Shell(ShellVerb::Redo { number })) = verb {
@@ -201,6 +209,9 @@ impl Shell {
     async fn run_verb(&mut self, verb: Verb) -> Result {
         if matches!(verb, Verb::Version) {
             return verbs::print_version(self.out);
+        }
+        if verb.reads_stdin() {
+            return usage_error("the shell reads its commands from standard input; name a file");
         }
         let Some(session) = &mut self.session else {
             return usage_error("Not connected: use connect");
@@ -247,7 +258,8 @@ impl Shell {
 
 /// Parses a line. If the line requests help, this prints the help and returns `None`.
 fn parse_line(line: &str) -> Result<Option<ShellLineVerb>> {
-    let words = words::split(line).into_iter().map(Into::into);
+    let words = words::split(line).or_else(|error| usage_error(error.to_string()))?;
+    let words = words.into_iter().map(Into::into);
     match ShellLine::try_parse_from(normalize_zkcli_options(words)) {
         Ok(line) => Ok(Some(line.verb)),
         Err(error) if error.use_stderr() => Err(error.into()),

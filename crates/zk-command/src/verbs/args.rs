@@ -5,11 +5,15 @@
 use clap::{ArgAction, Args, Subcommand, ValueEnum};
 
 use super::config::ReconfigArgs;
-use super::jobs::JobsVerb;
 use super::node::{CreateArgs, SetArgs};
 use super::quota::QuotaLimitArgs;
-use super::recipes::{ConfigVerb, GroupVerb, QueueVerb, TaskVerb};
 use crate::acl::{AclArgument, parse_acl_argument};
+use crate::parse::refuse_trailing_version;
+use crate::recipes::config::ConfigVerb;
+use crate::recipes::group::GroupVerb;
+use crate::recipes::jobs::JobsVerb;
+use crate::recipes::queue::QueueVerb;
+use crate::recipes::task::TaskVerb;
 
 /// Verbs about znodes, the session and the ensemble.
 #[derive(Debug, Subcommand)]
@@ -73,6 +77,8 @@ pub(crate) enum Verb {
         version: Option<i32>,
         /// The znode
         path: String,
+        #[arg(hide = true, value_parser = refuse_trailing_version, value_name = "version")]
+        trailing_word: Option<String>,
     },
     /// Delete a znode and everything below it, with zk-server in one transaction if it fits
     Deleteall {
@@ -110,6 +116,9 @@ pub(crate) enum Verb {
         service: Option<String>,
     },
     /// Print a subtree as JSON lines, which `load` can read
+    ///
+    /// Servers report containers and znodes with a TTL as persistent znodes. To keep these kinds,
+    /// run `zk files snapshot --json` on a backup.
     Dump {
         /// The top of the subtree
         #[arg(default_value = "/")]
@@ -161,6 +170,8 @@ pub(crate) enum Verb {
     Group(GroupVerb),
     /// Print who holds a lock, a semaphore or a leadership, and who waits
     ///
+    /// For the path of a partitioner, this prints the member that has each item.
+    ///
     /// This also works for the znodes of Curator and kazoo. A leader selector and kazoo's election
     /// appear as locks. The id is the data of a client's znode, and "since" is its creation.
     ///
@@ -201,6 +212,18 @@ pub(crate) enum Verb {
     /// Put items into a queue, or take them
     #[command(subcommand)]
     Queue(QueueVerb),
+    /// Find the locks, elections, queues, groups and configurations below a path
+    ///
+    /// Each line has a path, the kind of the recipe and its state. zk holders, zk jobs and
+    /// zk config show more. With --json, a line also has the first five holders, members or jobs.
+    ///
+    /// This also works for the znodes of Curator and kazoo. It reads every znode below the path. A
+    /// free lock and an empty queue have no znodes that show their kind, so they do not appear.
+    Recipes {
+        /// Where the search begins
+        #[arg(default_value = "/")]
+        path: String,
+    },
     /// Add, remove or change members of the ensemble
     Reconfig(ReconfigArgs),
     /// Remove watches of this session
@@ -227,6 +250,9 @@ pub(crate) enum Verb {
         /// The znode
         path: String,
     },
+    /// The name of deleteall in ZooKeeper 3.4
+    #[command(hide = true)]
+    Rmr { path: String },
     /// Replace a znode's data
     Set(SetArgs),
     /// Replace a znode's ACL
@@ -294,6 +320,23 @@ pub(crate) enum Verb {
     },
     /// Print the identities that you are authenticated with
     Whoami,
+}
+
+impl Verb {
+    /// Whether the verb takes its value from standard input.
+    pub(crate) fn reads_stdin(&self) -> bool {
+        let file = match self {
+            Self::Create(CreateArgs { file, .. })
+            | Self::Set(SetArgs { file, .. })
+            | Self::Jobs(JobsVerb::Put { file, .. }) => file,
+            Self::Config {
+                verb: Some(ConfigVerb::Set { value, .. } | ConfigVerb::Stage { value, .. }),
+                ..
+            } => &value.file,
+            _ => return false,
+        };
+        file.is_stdin()
+    }
 }
 
 /// The kind of watch that `addWatch` sets.

@@ -102,9 +102,11 @@ pub(super) async fn reconfigure(session: &CliSession, out: Printer, args: Reconf
     let members = match file {
         None => members,
         Some(path) => {
-            let text = std::fs::read_to_string(&path)
-                .map_err(|error| CliError::InvalidData(format!("{}: {error}", path.display())))?;
-            Some(extract_server_lines(&text))
+            #[expect(clippy::disallowed_methods, reason = "the user names the file")]
+            let content = std::fs::read(&path).map_err(|error| error.to_string());
+            let members = content.and_then(|content| list_members(&zk_text::decode(&content)));
+            let explain = |error| CliError::InvalidData(format!("{}: {error}", path.display()));
+            Some(members.map_err(explain)?)
         }
     };
     let mut reconfig = session.root_handle().reconfig();
@@ -135,11 +137,11 @@ pub(super) async fn reconfigure(session: &CliSession, out: Printer, args: Reconf
     Ok(())
 }
 
-/// The `server.N=` lines of a configuration file, joined by commas.
-fn extract_server_lines(text: &str) -> String {
-    let lines = text.lines().map(str::trim);
-    let servers: Vec<&str> = lines.filter(|line| line.starts_with("server.")).collect();
-    servers.join(",")
+/// The servers, groups and weights of a dynamic configuration file, joined by commas.
+fn list_members(text: &str) -> std::result::Result<String, String> {
+    let members = zk_startup::config::parse_distinct_members(text)?.to_string();
+    let lines = members.lines().filter(|line| !line.starts_with("version="));
+    Ok(Vec::from_iter(lines).join(","))
 }
 
 #[cfg(test)]
@@ -158,11 +160,15 @@ mod tests {
     }
 
     #[test]
-    fn the_members_are_read_from_the_server_lines_of_a_file() {
-        let text = "tickTime=2000\nserver.1=a:1:2;3\n# server.9=x\n server.2=b:1:2;3\n";
+    fn a_file_of_members_keeps_its_weights_and_has_no_unknown_line() {
+        let text = "# server.9=x\n server.1=a\\:1\\:2;3\ngroup.1=1\nweight.1=2\nversion=5\n";
         assert_eq!(
-            extract_server_lines(text),
-            "server.1=a:1:2;3,server.2=b:1:2;3"
+            list_members(text).unwrap(),
+            "server.1=a:1:2:participant;0.0.0.0:3,group.1=1,weight.1=2"
         );
+        let error = list_members("server.1=a:1:2;3\nsever.2=b:1:2;3").unwrap_err();
+        assert!(error.contains("sever.2"), "{error}");
+        let error = list_members("server.1=a:1:2;3\nserver.1=b:1:2;3").unwrap_err();
+        assert_eq!(error, "line 2: server.1 is repeated");
     }
 }

@@ -20,9 +20,10 @@ use serde_json::{Map, Value};
 use zk_client::{Acl, Handle, Id};
 use zk_proto::{EphemeralOwner, SessionId, TTL_MS_MAX};
 
+use super::partial_walk::{SkippedNodes, walk_past_refusals};
 use crate::acl::parse_perms;
 use crate::error::{CliError, Result};
-use crate::output::{AclEntry, JsonData, Printer};
+use crate::output::{AclEntry, Escaped, JsonData, Printer};
 use crate::session::CliSession;
 
 /// A line.
@@ -138,25 +139,27 @@ pub(crate) const SYSTEM_PATH: &str = "/zookeeper";
 /// The znodes that every ensemble has. `load` does not change them.
 pub(crate) const BUILT_IN_PATHS: [&str; 3] = [SYSTEM_PATH, "/zookeeper/config", "/zookeeper/quota"];
 
-pub(super) async fn dump(session: &CliSession, top: &str) -> Result {
+/// A znode that cannot be copied is left out with its descendants, so that `load` accepts the rest.
+pub(super) async fn dump(session: &CliSession, out: Printer, top: &str) -> Result {
     let zk: &Handle = session.chroot_handle();
     let system = SYSTEM_PATH.strip_prefix(zk.root().trim_end_matches('/'));
-    let walk = zk.walk_with(top, |zk, path| {
+    let walk = walk_past_refusals(zk, top, |zk, path| {
         let node = zk.get(path).submit();
         let acl = zk.get_acl(path).submit();
         let children = zk.child_pages(path).names();
-        async move { Ok(((node.await?, acl.await?.0), children.await?.names)) }
+        let path = path.to_owned();
+        async move {
+            let (node, (acl, _)) = (node.await?, acl.await?);
+            reject_masked_acl(&path, &acl)?;
+            Ok(((node, acl), children.await?.names))
+        }
     });
     let mut walk = walk.prune(move |path, _| Some(path) == system);
+    let mut skipped = SkippedNodes::new(out);
     while let Some(visited) = walk.try_next().await? {
-        let (node, acl) = visited.content;
-        if let Some(masked) = acl.iter().find(|acl| is_digest_masked(acl)) {
-            return Err(CliError::InvalidData(format!(
-                "the ACL of {} hides {}: log in with --auth as an identity that has the \
-                 permission a",
-                visited.path, masked.id.id
-            )));
-        }
+        let Some((node, acl)) = skipped.check(visited.depth, visited.content)? else {
+            continue;
+        };
         let line = DumpLine {
             kind: match node.stat.ephemeral_owner {
                 0 => NodeKind::Persistent,
@@ -170,7 +173,18 @@ pub(super) async fn dump(session: &CliSession, top: &str) -> Result {
         // The format is always JSON, because `load` reads it.
         Printer::new(true).print(&line)?;
     }
-    Ok(())
+    skipped.finish()
+}
+
+fn reject_masked_acl(path: &str, acl: &[Acl]) -> Result {
+    match acl.iter().find(|entry| is_digest_masked(entry)) {
+        None => Ok(()),
+        Some(masked) => Err(CliError::InvalidData(format!(
+            "the ACL of {path} hides {}: log in with --auth as an identity that has the \
+             permission a",
+            Escaped(&masked.id.id)
+        ))),
+    }
 }
 
 /// ClickHouse Keeper reports an open ACL as an empty list, which other servers refuse in a create.

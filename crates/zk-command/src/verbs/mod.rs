@@ -3,18 +3,18 @@
 mod args;
 mod config;
 pub(crate) mod dump;
-mod holders;
-mod jobs;
 mod node;
+pub(crate) mod partial_walk;
 mod quota;
-mod recipes;
 mod subtree;
+pub(crate) mod value_file;
 
 use serde_json::json;
 use zk_proto::WatcherType;
 
-use crate::error::{CliError, Result, print_notice};
-use crate::output::{CountOutput, EventOutput, MessageOutput, Printer, TextOrJson};
+use crate::error::{CliError, Result, print_notice, usage_error};
+use crate::output::{CountOutput, Escaped, EventOutput, MessageOutput, Printer, TextOrJson};
+use crate::recipes::{self, counter, discovery, group, holders, jobs, queue, search, task};
 use crate::session::CliSession;
 pub(crate) use args::{Verb, WatchMode};
 
@@ -39,7 +39,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
         Verb::AddWatch { mode, path } => add_watch(session, &path, mode).await,
         Verb::Config {
             verb: Some(verb), ..
-        } => recipes::run_config_verb(session, out, verb).await,
+        } => recipes::config::run_config_verb(session, out, verb).await,
         Verb::Config {
             client,
             watch,
@@ -47,10 +47,10 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             ..
         } => config::print_membership(session, out, client, watch, stat).await,
         Verb::Counter { add, set, path } => {
-            recipes::run_counter_verb(session, out, path, add, set).await
+            counter::run_counter_verb(session, out, path, add, set).await
         }
         Verb::Create(args) => node::create(session, out, args).await,
-        Verb::Delete { version, path } => {
+        Verb::Delete { version, path, .. } => {
             node::delete(session, &path, version).await?;
             Ok(out.print_if_json(json!({ "deleted": path }))?)
         }
@@ -69,9 +69,9 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             quota::delete(session, out, &path, which).await
         }
         Verb::Discover { base, service } => {
-            recipes::discover_services(session, out, base, service).await
+            discovery::discover_services(session, out, base, service).await
         }
-        Verb::Dump { path } => dump::dump(session, &path).await,
+        Verb::Dump { path } => dump::dump(session, out, &path).await,
         Verb::Get {
             stat,
             watch,
@@ -106,7 +106,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
                 json: json!({ "ephemerals": paths }),
             })?)
         }
-        Verb::Group(verb) => recipes::run_group_verb(session, out, verb).await,
+        Verb::Group(verb) => group::run_group_verb(session, out, verb).await,
         Verb::Holders { path } => holders::print_holders(session, out, &path).await,
         Verb::Jobs(verb) => jobs::run_jobs_verb(session, out, verb).await,
         Verb::Listquota { path } => quota::list(session, out, &path).await,
@@ -126,7 +126,8 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
         } => {
             node::list_children(session, out, path, stat, legacy_watch.requests_watch(watch)).await
         }
-        Verb::Queue(verb) => recipes::run_queue_verb(session, out, verb).await,
+        Verb::Queue(verb) => queue::run_queue_verb(session, out, verb).await,
+        Verb::Recipes { path } => search::print_recipes(session, out, &path).await,
         Verb::Reconfig(args) => config::reconfigure(session, out, args).await,
         Verb::RemoveWatches {
             children,
@@ -139,6 +140,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             let kind = watcher_type([children, data, persistent, recursive]);
             remove_watches(session, &path, kind)
         }
+        Verb::Rmr { path } => usage_error(format!("rmr no longer exists; run: deleteall {path}")),
         Verb::Set(args) => node::set(session, out, args).await,
         Verb::SetAcl {
             recursive: true,
@@ -146,7 +148,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             version,
             path,
             acl,
-        } => subtree::set_acl(session, out, &path, &acl.0, (version, stat)).await,
+        } => subtree::set_acl(session.chroot_handle(), out, &path, &acl.0, (version, stat)).await,
         Verb::SetAcl {
             stat,
             version,
@@ -165,7 +167,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             let message = "Sync is OK".to_owned();
             Ok(out.print(&MessageOutput { message })?)
         }
-        Verb::Task(verb) => recipes::run_task_verb(session, out, verb).await,
+        Verb::Task(verb) => task::run_task_verb(session, out, verb).await,
         Verb::Tree { depth, path } => subtree::print_tree(session, out, &path, depth).await,
         Verb::Version => print_version(out),
         Verb::Watch { recursive, path } => print_watch_events(session, out, &path, recursive).await,
@@ -239,7 +241,7 @@ async fn whoami(session: &CliSession, out: Printer) -> Result {
     let ids = session.chroot_handle().who_am_i().await?;
     let mut text = "Auth scheme: User".to_owned();
     for id in &ids {
-        text.push_str(&format!("\n{}: {}", id.scheme, id.id));
+        text.push_str(&format!("\n{}: {}", id.scheme, Escaped(&id.id)));
     }
     let identities = ids
         .iter()

@@ -6,13 +6,14 @@ use clap::Args;
 use futures::stream;
 use zk_proto::{Acl, WatcherType};
 
+use super::value_file::ValueFile;
 use crate::acl::{AclArgument, parse_acl_argument};
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, usage_error};
 use crate::output::{
     AclOutput, ChildrenOutput, CreatedOutput, DataEncoding, JsonStat, NodeOutput, Printer,
     StatOutput, decode_base64,
 };
-use crate::parse::parse_duration;
+use crate::parse::{parse_zkcli_duration, refuse_trailing_version};
 use crate::session::CliSession;
 
 #[derive(Debug, Args)]
@@ -28,11 +29,13 @@ pub(crate) struct CreateArgs {
     pub(crate) container: bool,
     /// The server deletes the znode when it has had no children and no change for this time. A
     /// number without a unit is in milliseconds
-    #[arg(short, value_parser = parse_duration, value_name = "TTL")]
+    #[arg(short, value_parser = parse_zkcli_duration, value_name = "TTL")]
     pub(crate) ttl: Option<Duration>,
+    #[command(flatten)]
+    pub(crate) file: ValueFile,
     /// The path of the znode; with -s, the path before the counter
     pub(crate) path: String,
-    /// Its data
+    /// Its data. With --file, leave it out
     pub(crate) data: Option<String>,
     /// Its ACL, such as world:anyone:r,digest:user:hash:cdrwa
     #[arg(value_parser = parse_acl_argument)]
@@ -50,10 +53,15 @@ pub(crate) struct SetArgs {
     /// DATA is in base64
     #[arg(short)]
     base64: bool,
+    #[command(flatten)]
+    pub(crate) file: ValueFile,
     /// The znode
     path: String,
     /// The data
-    data: String,
+    #[arg(conflicts_with = "file")]
+    data: Option<String>,
+    #[arg(hide = true, value_parser = refuse_trailing_version, value_name = "version")]
+    trailing_word: Option<String>,
 }
 
 pub(super) fn encoding_from_flags(base64: bool, hex: bool) -> DataEncoding {
@@ -70,13 +78,27 @@ pub(super) async fn create(session: &CliSession, out: Printer, args: CreateArgs)
         ephemeral,
         container,
         ttl,
+        file,
         path,
         data,
         acl,
     } = args;
-    let mut create = session
-        .chroot_handle()
-        .create(path, data.unwrap_or_default());
+    // With a file, the word after the path is the ACL.
+    let acl = match data.as_deref().filter(|_| file.is_given()) {
+        None => acl,
+        Some(word) => match (parse_acl_argument(word), acl) {
+            (Ok(acl), None) => Some(acl),
+            (Ok(_), Some(_)) => return usage_error("with --file, only an ACL can follow the path"),
+            (Err(error), _) => {
+                return usage_error(format!(
+                    "with --file, only an ACL can follow the path: {error}"
+                ));
+            }
+        },
+    };
+    let zk = session.chroot_handle();
+    let data = file.read_or(Some(data.unwrap_or_default()), zk).await?;
+    let mut create = zk.create(path, data);
     if sequential {
         create = create.sequential();
     }
@@ -158,14 +180,15 @@ pub(super) async fn set(session: &CliSession, out: Printer, args: SetArgs) -> Re
         stat,
         version,
         base64,
+        file,
         path,
         data,
+        ..
     } = args;
-    let data = if base64 {
-        decode_base64(&data).map_err(CliError::Usage)?
-    } else {
-        data.into_bytes()
-    };
+    let mut data = file.read_or(data, session.chroot_handle()).await?;
+    if base64 {
+        data = decode_base64(&zk_text::decode(&data)).map_err(CliError::Usage)?;
+    }
     let set = session.chroot_handle().set(path.clone(), data);
     let found = match version {
         None => set.await?,

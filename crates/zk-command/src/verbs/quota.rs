@@ -1,20 +1,21 @@
-//! Reads and writes the [znodes of quotas](zk_proto::quota) (`SetQuotaCommand`, `DelQuotaCommand`,
-//! 3.9.5).
+//! `listquota`, `setquota` and `delquota`, with the texts of zkCli.
+
+use std::iter::zip;
 
 use clap::Args;
 use futures::future::join_all;
 use serde_json::json;
-use zk_client::{ErrorKind, Handle};
-use zk_proto::path::{join, parent_of};
-use zk_proto::quota::{
-    INITIAL_STATS_TEXT, LIMITS_NODE_NAME, QUOTA_PATH, QuotaText, QuotaValues, STATS_NODE_NAME,
-    UNLIMITED,
+use zk_client::Handle;
+use zk_inspect::quota::{
+    Quota, QuotaRefusal, delete_quota, find_refusal, quota_directory, read_enforcement, read_quota,
+    write_limits,
 };
-use zk_survey::ReportedValues;
+use zk_proto::quota::{LIMITS_NODE_NAME, QUOTA_PATH, QuotaValues, UNLIMITED};
+use zk_survey::ServerSurvey;
 
 use crate::ensemble::EnsembleAccess;
 use crate::error::{CliError, Result, print_notice};
-use crate::output::{MessageOutput, Printer, TextOrJson};
+use crate::output::{Escaped, MessageOutput, Printer, TextOrJson};
 use crate::session::CliSession;
 
 /// One quota.
@@ -27,25 +28,12 @@ pub(crate) struct QuotaLimitArgs {
     /// Soft limit for bytes: the server logs a warning above it
     #[arg(short = 'b', value_parser = clap::value_parser!(i64).range(0..), value_name = "BYTES")]
     pub(crate) bytes: Option<i64>,
-    /// Hard limit for the number of znodes: a server with enforceQuota=true refuses writes above it
+    /// Hard limit for the number of znodes: writes above it fail. Needs enforceQuota=true
     #[arg(short = 'N', value_parser = clap::value_parser!(i64).range(1..), value_name = "COUNT")]
     pub(crate) hard_count: Option<i64>,
-    /// Hard limit for bytes: a server with enforceQuota=true refuses writes above it
+    /// Hard limit for bytes: writes above it fail. Needs enforceQuota=true
     #[arg(short = 'B', value_parser = clap::value_parser!(i64).range(0..), value_name = "BYTES")]
     pub(crate) hard_bytes: Option<i64>,
-}
-
-/// The path of the znode that contains the quota of `path`.
-fn quota_path(session: &CliSession, path: &str) -> String {
-    match session.prepend_chroot(path).as_str() {
-        "/" => QUOTA_PATH.to_owned(),
-        path => format!("{QUOTA_PATH}{path}"),
-    }
-}
-
-async fn read_quota_node(zk: &Handle, quota: &str, name: &str) -> Result<Option<QuotaText>> {
-    let node = zk.get(join(quota, name)).optional().await?;
-    Ok(node.map(|node| QuotaText::parse(&node.data)))
 }
 
 /// Replaces the limits that have a value in `changes`, in the order of the flags -n -b -N -B.
@@ -60,18 +48,29 @@ fn change_limits(limits: QuotaValues, changes: [Option<i64>; 4]) -> QuotaValues 
 }
 
 pub(super) async fn list(session: &CliSession, out: Printer, path: &str) -> Result {
-    let (zk, quota) = (session.root_handle(), quota_path(session, path));
-    let limits = read_quota_node(zk, &quota, LIMITS_NODE_NAME).await?;
-    let stats = read_quota_node(zk, &quota, STATS_NODE_NAME).await?;
-    let (Some(limits), Some(stats)) = (limits, stats) else {
+    let (zk, absolute) = (session.root_handle(), session.prepend_chroot(path));
+    let Some(Quota {
+        limits,
+        usage: Some(stats),
+        ..
+    }) = read_quota(zk, &absolute).await?
+    else {
         return Err(CliError::InvalidData(format!(
             "quota for {path} does not exist."
         )));
     };
+    let has_hard_limit = limits.values.count_hard.max(limits.values.bytes_hard) > UNLIMITED;
+    if has_hard_limit && read_enforcement(zk).await? == Some(false) {
+        let warning = "the hard limit has no effect, because the server has enforceQuota=false";
+        print_notice(out.is_json(), format_args!("{warning}"));
+    }
+    let quota = quota_directory(&absolute);
     Ok(out.print(&TextOrJson {
         text: format!(
-            "absolute path is {quota}/{LIMITS_NODE_NAME}\nOutput quota for {path} {limits}\n\
-             Output stat for {path} {stats}"
+            "absolute path is {quota}/{LIMITS_NODE_NAME}\nOutput quota for {path} {}\n\
+             Output stat for {path} {}",
+            Escaped(&limits),
+            Escaped(&stats)
         ),
         json: json!({
             "path": path,
@@ -87,41 +86,48 @@ pub(super) async fn set(
     path: &str,
     limit: QuotaLimitArgs,
 ) -> Result {
-    let absolute = session.prepend_chroot(path);
-    if absolute == QUOTA_PATH || absolute.starts_with(&format!("{QUOTA_PATH}/")) {
-        return Err(CliError::Usage(format!(
-            "cannot set a quota under {QUOTA_PATH}"
-        )));
+    let (zk, absolute) = (session.root_handle(), session.prepend_chroot(path));
+    if let Some(refusal) = find_refusal(zk, &absolute).await? {
+        return Err(describe_refusal(path, refusal));
     }
-    let zk: &Handle = session.root_handle();
-    if zk.exists(absolute).await?.is_none() {
-        return Err(CliError::NodeMissing(path.to_owned()));
-    }
-    let quota = quota_path(session, path);
-    reject_nested_quota(zk, path, &quota).await?;
-    create_with_parents(zk, &quota).await?;
-    let limits = read_quota_node(zk, &quota, LIMITS_NODE_NAME).await?;
-    let exists = limits.is_some();
-    let flags = [limit.count, limit.bytes, limit.hard_count, limit.hard_bytes];
-    let limits = change_limits(limits.unwrap_or_default().values, flags);
-    let limits_path = join(&quota, LIMITS_NODE_NAME);
-    if exists {
-        zk.set(limits_path, limits.to_string()).await?;
-    } else {
-        zk.create(limits_path, limits.to_string()).await?;
-        zk.create(join(&quota, STATS_NODE_NAME), INITIAL_STATS_TEXT)
-            .await?;
-    }
-    warn_if_exceeded(zk, out, &quota, &limits).await?;
     if limit.hard_count.or(limit.hard_bytes).is_some() {
-        warn_if_not_enforced(session, out).await;
+        check_enforcement(session, out).await?;
     }
+    let stored = read_quota(zk, &absolute).await?;
+    let (limits, version) = stored
+        .map(|quota| (quota.limits.values, quota.version))
+        .unzip();
+    let flags = [limit.count, limit.bytes, limit.hard_count, limit.hard_bytes];
+    let limits = change_limits(limits.unwrap_or_default(), flags);
+    write_limits(zk, &absolute, limits, version).await?;
+    warn_if_exceeded(zk, out, &absolute, &limits).await?;
     Ok(out.print_if_json(json!({ "path": path, "limits": limits.limit_entries() }))?)
 }
 
+fn describe_refusal(path: &str, refusal: QuotaRefusal) -> CliError {
+    match refusal {
+        QuotaRefusal::Root => CliError::Usage(
+            "servers apply no quota to /: set one for each of its children".to_owned(),
+        ),
+        QuotaRefusal::InsideQuotas => {
+            CliError::Usage(format!("cannot set a quota under {QUOTA_PATH}"))
+        }
+        QuotaRefusal::Missing => CliError::NodeMissing(path.to_owned()),
+        QuotaRefusal::QuotaAbove(other) => {
+            CliError::InvalidData(format!("{path} has a parent {other} which has a quota"))
+        }
+        QuotaRefusal::QuotaBelow(other) => {
+            CliError::InvalidData(format!("{path} has a child {other} which has a quota"))
+        }
+        QuotaRefusal::ManyQuotasBelow => {
+            CliError::InvalidData(format!("{path} has children which have quotas"))
+        }
+    }
+}
+
 /// Prints a warning if the current usage already exceeds a limit.
-async fn warn_if_exceeded(zk: &Handle, out: Printer, quota: &str, limits: &QuotaValues) -> Result {
-    let Some(stats) = read_quota_node(zk, quota, STATS_NODE_NAME).await? else {
+async fn warn_if_exceeded(zk: &Handle, out: Printer, path: &str, limits: &QuotaValues) -> Result {
+    let Some(stats) = read_quota(zk, path).await?.and_then(|quota| quota.usage) else {
         return Ok(());
     };
     let usage = stats.values;
@@ -142,75 +148,56 @@ async fn warn_if_exceeded(zk: &Handle, out: Printer, quota: &str, limits: &Quota
     Ok(())
 }
 
-/// Prints a warning if a server in `--server` reports that it enforces no hard limit. Apache's
-/// server does not report that, and neither does a server whose whitelist lacks `conf`.
-async fn warn_if_not_enforced(session: &CliSession, out: Printer) {
-    // The quota is set, so the command must not fail any more.
-    let Ok(access) = EnsembleAccess::new(session.options()) else {
-        return;
+/// Fails if a member enforces no hard limit. The leader's setting decides, and each member can
+/// become the leader. Prints a warning for the members whose setting is unknown, such as Apache's.
+async fn check_enforcement(session: &CliSession, out: Printer) -> Result {
+    let refusal = |servers: &str| {
+        CliError::InvalidData(format!(
+            "the quota was not set: a hard limit has no effect with enforceQuota=false on \
+             {servers}; set enforceQuota=true on all servers in a rolling restart, or set a soft \
+             limit with -n or -b"
+        ))
     };
-    let queries = access.named_addresses().iter().map(async |address| {
-        let conf = access.send_word_to(address, "conf").await.ok()?;
-        let is_enforced: bool = ReportedValues::parse_conf(&conf)
-            .value("enforceQuota")
-            .ok()?;
-        (!is_enforced).then(|| address.to_string())
-    });
-    let servers: Vec<_> = join_all(queries).await.into_iter().flatten().collect();
-    if !servers.is_empty() {
+    if read_enforcement(session.root_handle()).await? == Some(false) {
+        return Err(refusal("the server"));
+    }
+    let access = EnsembleAccess::new(session.options())?;
+    let servers = access.plan_survey().survey().await.servers;
+    let queries = servers
+        .iter()
+        .map(|server| query_enforcement(&access, server));
+    let answers = join_all(queries).await;
+    let names_with = |wanted: Option<bool>| {
+        let found = zip(&servers, &answers).filter(|(_, answer)| **answer == wanted);
+        let names: Vec<_> = found.map(|(server, _)| server.name()).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    };
+    if let Some(names) = names_with(Some(false)) {
+        return Err(refusal(&names));
+    }
+    if let Some(names) = names_with(None) {
         let warning = format_args!(
-            "warning: writes above the hard limit are only logged, because enforceQuota=false on \
-             {}; set enforceQuota=true on all servers, and make a rolling restart",
-            servers.join(", ")
+            "warning: the hard limit needs enforceQuota=true, and zk cannot read that setting of \
+             {names}"
         );
         print_notice(out.is_json(), warning);
     }
-}
-
-/// Rejects a quota above or below another one, because servers use only the nearest quota.
-async fn reject_nested_quota(zk: &Handle, path: &str, quota: &str) -> Result {
-    let mut above = parent_of(quota);
-    while above.len() > QUOTA_PATH.len() {
-        if read_quota_node(zk, above, LIMITS_NODE_NAME)
-            .await?
-            .is_some()
-        {
-            let other = above.trim_start_matches(QUOTA_PATH);
-            return Err(CliError::InvalidData(format!(
-                "{path} has a parent {other} which has a quota"
-            )));
-        }
-        above = parent_of(above);
-    }
-    if zk.exists(quota).await?.is_none() {
-        return Ok(());
-    }
-    let mut walk = zk.walk(quota);
-    while let Some(visited) = walk.try_next().await? {
-        if visited.depth > 0 && visited.children.iter().any(|name| name == LIMITS_NODE_NAME) {
-            let other = visited.path.trim_start_matches(QUOTA_PATH);
-            return Err(CliError::InvalidData(format!(
-                "{path} has a child {other} which has a quota"
-            )));
-        }
-    }
     Ok(())
 }
 
-/// Creates a path below [`QUOTA_PATH`].
-async fn create_with_parents(zk: &Handle, quota: &str) -> Result {
-    let ends = quota
-        .match_indices('/')
-        .map(|(at, _)| at)
-        .chain([quota.len()]);
-    for end in ends.filter(|end| *end > QUOTA_PATH.len()) {
-        match zk.create(quota.get(..end).unwrap_or(quota), "").await {
-            Ok(_) => {}
-            Err(error) if error.kind() == ErrorKind::NodeExists => {}
-            Err(error) => return Err(error.into()),
-        }
+/// Whether a member enforces hard limits. `None` if it does not answer or does not report that.
+async fn query_enforcement(access: &EnsembleAccess, server: &ServerSurvey) -> Option<bool> {
+    if let Ok(is_enforced) = server.setting("enforceQuota") {
+        return Some(is_enforced);
     }
-    Ok(())
+    if !server.status.as_ref().ok()?.is_zk_server() {
+        return None;
+    }
+    let zk = access.open_session(&server.target.address).await.ok()?;
+    let answer = read_enforcement(&zk).await;
+    // A session that stays open expires on its own.
+    _ = zk.close(access.wait_max).await;
+    answer.ok()?
 }
 
 /// Removes the limits that `which` selects, in the order -n -b -N -B. If it selects none, this
@@ -221,32 +208,17 @@ pub(super) async fn delete(
     path: &str,
     which: [bool; 4],
 ) -> Result {
-    let (zk, quota) = (session.root_handle(), quota_path(session, path));
-    let Some(limits) = read_quota_node(zk, &quota, LIMITS_NODE_NAME).await? else {
+    let (zk, absolute) = (session.root_handle(), session.prepend_chroot(path));
+    let Some(quota) = read_quota(zk, &absolute).await? else {
         let message = format!("Quota does not exist for {path}");
         return Ok(out.print(&MessageOutput { message })?);
     };
     if which.contains(&true) {
         let changes = which.map(|is_selected| is_selected.then_some(UNLIMITED));
-        let limits = change_limits(limits.values, changes);
-        zk.set(join(&quota, LIMITS_NODE_NAME), limits.to_string())
-            .await?;
+        let limits = change_limits(quota.limits.values, changes);
+        write_limits(zk, &absolute, limits, Some(quota.version)).await?;
         return Ok(out.print_if_json(json!({ "path": path, "limits": limits.limit_entries() }))?);
     }
-    for name in [LIMITS_NODE_NAME, STATS_NODE_NAME] {
-        match zk.delete(join(&quota, name)).await {
-            Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::NoNode => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    let mut emptied = quota.as_str();
-    while emptied.len() > QUOTA_PATH.len() {
-        match zk.delete(emptied).await {
-            Ok(()) => emptied = parent_of(emptied),
-            Err(error) if matches!(error.kind(), ErrorKind::NotEmpty | ErrorKind::NoNode) => break,
-            Err(error) => return Err(error.into()),
-        }
-    }
+    delete_quota(zk, &absolute, quota.version).await?;
     Ok(out.print_if_json(json!({ "path": path }))?)
 }

@@ -1,10 +1,13 @@
 //! Verbs for a znode and all its descendants.
 
-use futures::stream;
-use zk_client::ErrorKind;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use zk_client::__private::PIPELINE_DEPTH;
+use zk_client::ops::Visited;
+use zk_client::{ErrorKind, Handle, Stat};
 use zk_proto::{Acl, WatcherType};
 
-use crate::error::Result;
+use super::partial_walk::{SkippedNodes, walk_past_refusals};
+use crate::error::{CliError, Result};
 use crate::output::{Printer, StatOutput, TextOrJson};
 use crate::session::CliSession;
 
@@ -26,7 +29,7 @@ pub(super) async fn delete(session: &CliSession, top: &str, is_atomic: bool) -> 
 /// Prints every path. With `watch`, it sets a watch on the children of each znode.
 pub(super) async fn list(session: &mut CliSession, out: Printer, top: &str, watch: bool) -> Result {
     let mut walk = if watch {
-        session.chroot_handle().walk_with(top, |zk, path| {
+        walk_past_refusals(session.chroot_handle(), top, |zk, path| {
             let children = zk.children(path).watched().submit();
             async move {
                 let (children, event) = children.await?;
@@ -34,52 +37,80 @@ pub(super) async fn list(session: &mut CliSession, out: Printer, top: &str, watc
             }
         })
     } else {
-        session.chroot_handle().walk_with(top, |zk, path| {
+        walk_past_refusals(session.chroot_handle(), top, |zk, path| {
             let children = zk.child_pages(path).names();
             async move { Ok((None, children.await?.names)) }
         })
     };
+    let mut skipped = SkippedNodes::new(out);
     while let Some(visited) = walk.try_next().await? {
-        if let Some(event) = visited.content {
+        if let Some(event) = skipped.check(visited.depth, visited.content)?.flatten() {
             session.forward_watch_events(&visited.path, WatcherType::Children, stream::once(event));
         }
         let json = serde_json::json!({ "path": visited.path });
         let text = visited.path;
         out.print(&TextOrJson { json, text })?;
     }
-    Ok(())
+    skipped.finish()
 }
 
 /// Sets the ACL of all znodes. If the output cannot be written any more, it still sets the other
 /// ACLs.
 pub(super) async fn set_acl(
-    session: &CliSession,
+    zk: &Handle,
     out: Printer,
     top: &str,
     acl: &[Acl],
     (version, stat): (Option<i32>, bool),
 ) -> Result {
-    let mut walk = session.chroot_handle().walk(top);
-    let mut printed = Ok(());
-    while let Some(visited) = walk.try_next().await? {
-        let set = session.chroot_handle().set_acl(visited.path.clone(), acl);
-        let set = match version {
-            None => set.await,
-            Some(version) => set.version(version).await,
+    let mut walk = walk_past_refusals(zk, top, |zk, path| {
+        let children = zk.child_pages(path).names();
+        async move { Ok(((), children.await?.names)) }
+    });
+    // The walk returns a znode after its listing, so the new ACL cannot hide its children.
+    let change = async |visited: zk_client::Result<Visited<Result>>| {
+        let visited = visited?;
+        let changed = match visited.content {
+            Ok(()) => set_one_acl(zk, &visited.path, acl, version).await,
+            Err(refusal) => Err(refusal),
         };
-        match set {
-            Ok(found) if printed.is_ok() && (stat || out.is_json()) => {
-                printed = out.print(&StatOutput {
-                    path: visited.path,
-                    stat: found.into(),
-                });
+        Ok::<_, CliError>((visited.path, visited.depth, changed))
+    };
+    // An error at the top, or another version, ends the command before it changes the next znode.
+    let top_change = match walk.next().await {
+        Some(top) => Some(change(top).await),
+        None => None,
+    };
+    let sets_in_flight = if version.is_some() { 1 } else { PIPELINE_DEPTH };
+    let mut changes = stream::iter(top_change).chain(walk.map(change).buffered(sets_in_flight));
+    let mut skipped = SkippedNodes::new(out);
+    let mut printed = Ok(());
+    while let Some((path, depth, changed)) = changes.try_next().await? {
+        let found = match changed {
+            Err(CliError::Client(error)) if error.kind() == ErrorKind::NoNode && depth > 0 => None,
+            Err(CliError::Client(error)) if error.kind() != ErrorKind::NoAuth => {
+                return Err(error.into());
             }
-            Ok(_) => {}
-            Err(error) if error.kind() == ErrorKind::NoNode && visited.depth > 0 => {}
-            Err(error) => return Err(error.into()),
+            changed => skipped.check(depth, changed)?,
+        };
+        if let Some(found) = found
+            && printed.is_ok()
+            && (stat || out.is_json())
+        {
+            let stat = found.into();
+            printed = out.print(&StatOutput { path, stat });
         }
     }
+    skipped.finish()?;
     Ok(printed?)
+}
+
+async fn set_one_acl(zk: &Handle, path: &str, acl: &[Acl], version: Option<i32>) -> Result<Stat> {
+    let set = zk.set_acl(path, acl);
+    Ok(match version {
+        None => set.await?,
+        Some(version) => set.version(version).await?,
+    })
 }
 
 /// Prints a tree with branches. If `depth` hides the children of a znode, the line contains their
@@ -91,7 +122,7 @@ pub(super) async fn print_tree(
     depth_max: Option<usize>,
 ) -> Result {
     let depth_max = depth_max.unwrap_or(usize::MAX);
-    let walk = session.chroot_handle().walk_with(top, |zk, path| {
+    let walk = walk_past_refusals(session.chroot_handle(), top, |zk, path| {
         let children = zk.child_pages(path).names();
         async move {
             let children = children.await?;
@@ -101,7 +132,9 @@ pub(super) async fn print_tree(
     let mut walk = walk.prune(move |_, depth| depth > depth_max);
     // The number of siblings that still follow, on each level from the top to the current znode.
     let mut left: Vec<usize> = Vec::new();
+    let mut skipped = SkippedNodes::new(out);
     while let Some(visited) = walk.try_next().await? {
+        let stat = skipped.check(visited.depth, visited.content)?;
         left.truncate(visited.depth);
         if let Some(siblings) = left.last_mut() {
             *siblings = siblings.saturating_sub(1);
@@ -112,8 +145,10 @@ pub(super) async fn print_tree(
             .next()
             .filter(|_| visited.depth > 0);
         let mut text = draw_branches(&left) + name.unwrap_or(&visited.path);
-        if visited.content.ephemeral_owner != 0 {
-            text.push_str(" (ephemeral)");
+        match stat {
+            None => text.push_str(" (unreadable)"),
+            Some(stat) if stat.ephemeral_owner != 0 => text.push_str(" (ephemeral)"),
+            Some(_) => {}
         }
         if visited.depth == depth_max && !visited.children.is_empty() {
             text.push_str(&format!(" … {} children", visited.children.len()));
@@ -121,14 +156,14 @@ pub(super) async fn print_tree(
         let json = serde_json::json!({
             "path": visited.path,
             "depth": visited.depth,
-            "ephemeral": visited.content.ephemeral_owner != 0,
-            "data_length": visited.content.data_length,
-            "num_children": visited.children.len(),
+            "ephemeral": stat.map(|stat| stat.ephemeral_owner != 0),
+            "data_length": stat.map(|stat| stat.data_length),
+            "num_children": stat.map(|_| visited.children.len()),
         });
         out.print(&TextOrJson { json, text })?;
         left.push(visited.children.len());
     }
-    Ok(())
+    skipped.finish()
 }
 
 fn draw_branches(left: &[usize]) -> String {
@@ -149,7 +184,53 @@ fn draw_branches(left: &[usize]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::draw_branches;
+    use zk_client::{Client, Id, Perms, Txn};
+    use zk_testkit::{FaultProxy, TestServer, client_builder};
+
+    use super::*;
+
+    /// Creates `/t` with directories of ten znodes.
+    async fn start_with_tree(directories: usize) -> (TestServer, FaultProxy, Client) {
+        let server = TestServer::start().await.unwrap();
+        let proxy = server.proxy().await.unwrap();
+        let builder = client_builder().servers(proxy.connect_string());
+        let zk = builder.connect().await.unwrap();
+        let mut paths = vec!["/t".to_owned()];
+        for directory in 0..directories {
+            paths.push(format!("/t/{directory}"));
+            paths.extend((1..10).map(|child| format!("/t/{directory}/{child}")));
+        }
+        let create = |txn: Txn, path| txn.create(path, "");
+        paths.iter().fold(zk.txn(), create).await.unwrap();
+        (server, proxy, zk)
+    }
+
+    #[tokio::test]
+    async fn the_acls_of_a_subtree_are_set_in_few_rounds_even_without_read() {
+        let (server, proxy, zk) = start_with_tree(100).await;
+        let acl = [Acl::new(Perms::ADMIN, Id::anyone())];
+        let set = set_acl(&zk, Printer::new(false), "/t", &acl, (None, false));
+        let (result, rounds) = proxy.count_rounds(&zk, set).await;
+        result.unwrap();
+        assert!(rounds <= 14, "{rounds} rounds");
+        let direct = server.client().await.unwrap();
+        for directory in 0..100 {
+            let (found, _) = direct.get_acl(format!("/t/{directory}/9")).await.unwrap();
+            assert_eq!(found, acl);
+        }
+    }
+
+    #[tokio::test]
+    async fn no_acl_changes_after_another_version_or_a_refusal_at_the_top() {
+        let (_server, _proxy, zk) = start_with_tree(2).await;
+        let (out, acl) = (Printer::new(false), [Acl::new(Perms::READ, Id::anyone())]);
+        zk.set_acl("/t/0", [Acl::open()]).await.unwrap();
+        for version in [Some(0), None] {
+            let set = set_acl(&zk, out, "/t", &acl, (version, false));
+            set.await.unwrap_err();
+            assert_eq!(zk.get_acl("/t/0/1").await.unwrap().0, [Acl::open()]);
+        }
+    }
 
     #[test]
     fn a_branch_continues_while_siblings_follow() {

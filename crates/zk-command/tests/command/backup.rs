@@ -111,7 +111,9 @@ async fn a_backup_is_private_and_only_a_complete_one_replaces_it() {
     );
     test.back_up("b").await.assert_exit(1, "add --overwrite");
     test.back_up("b --overwrite").await.text();
-    test.zk("setAcl /a digest:a:b:r").await.text();
+    test.zk("setAcl /a digest:a:D/InIHSb7yEEbrWz8b9l71RjZJU=:r")
+        .await
+        .text();
     test.back_up("b --overwrite")
         .await
         .assert_exit(1, "access denied");
@@ -375,14 +377,14 @@ async fn a_restore_changes_nothing_while_another_server_has_the_client_port() {
 }
 
 #[tokio::test]
-async fn a_replay_to_a_time_warns_only_if_the_log_goes_back_in_time() {
+async fn a_replay_to_a_time_is_refused_only_if_the_log_goes_back_across_it() {
     /// The position of the time in a transaction's header.
     const TIME_BYTES: std::ops::Range<usize> = 20..28;
     let mut test = BackupFixture::start().await;
     test.create("/a", "").await;
     test.server.stop().await.unwrap();
-    let line = "restore data --logs logs --to-time 2200-01-01T00:00:00Z --output x --overwrite";
-    assert!(!test.zk(line).await.err.contains("backwards"));
+    let line = "restore data --logs logs --to-time 2090-01-01T00:00:00Z --output x --overwrite";
+    test.zk(line).await.assert_exit(1, "the logs end at");
 
     let path = test.path("logs/version-2/log.1");
     let log = fs::read(&path).unwrap();
@@ -397,5 +399,7 @@ async fn a_replay_to_a_time_warns_only_if_the_log_goes_back_in_time() {
     encode_entry(&first_txn, &mut changed);
     changed.extend(entries.split_at(consumed).1);
     fs::write(path, changed).unwrap();
-    assert!(test.zk(line).await.err.contains("backwards"));
+    test.zk(line)
+        .await
+        .assert_exit(1, "state with --to-zxid 0x");
 }

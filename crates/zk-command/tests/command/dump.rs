@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 
+use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use zk_proto::{Acl, Id, Perms};
+use zk_proto::{Acl, ErrorCode, Id, OpCode, Perms};
 use zk_testkit::TestServer;
 
 use super::{expect_output, run_zk, run_zk_with_args, run_zk_with_input, with_hang_timeout};
@@ -107,20 +108,101 @@ async fn a_subtree_can_be_loaded_below_a_read_only_znode() {
     expect_output(&server, "dump /ro", &dumped.out).await;
 }
 
+/// A line of a dump, whose ACL has one entry.
+fn dump_line(path: &str, data: &str, [scheme, id, perms]: [&str; 3]) -> String {
+    let acl = json!([{ "scheme": scheme, "id": id, "perms": perms }]);
+    format!("{}\n", json!({ "path": path, "data": data, "acl": acl }))
+}
+
+const READ_ONLY: [&str; 3] = ["world", "anyone", "r"];
+/// No client of the tests has this address.
+const FOREIGN: [&str; 3] = ["ip", "192.0.2.1", "r"];
+const OVERWRITE: [&str; 3] = ["load", "--existing", "overwrite"];
+
 #[tokio::test]
-async fn a_failure_to_set_one_acl_leaves_no_other_znode_open() {
+async fn a_failure_to_set_one_acl_leaves_no_other_temporary_acl() {
     let server = TestServer::start().await.unwrap();
-    // The client can overwrite the data of this znode, but not its ACL.
-    run_zk_with_args(&server, &["create", "/a", "", "world:anyone:cdrw"])
-        .await
-        .text();
-    let acl = r#""acl":[{"scheme":"world","id":"anyone","perms":"r"}]"#;
-    let line = |path| format!("{{\"path\":\"{path}\",{acl}}}\n");
-    let input = ["/a", "/a/1", "/b", "/b/1"].map(line).concat();
-    let args = ["load", "--existing", "overwrite"];
-    let loaded = run_zk_with_input(&server, &args, &input).await;
+    let proxy = server.proxy().await.unwrap();
+    let _refusal = proxy.inject_error(OpCode::SET_ACL, ErrorCode::NO_AUTH);
+    let input = ["/a", "/a/1", "/b", "/b/1"].map(|path| dump_line(path, "", READ_ONLY));
+    let args = ["--server", &proxy.connect_string(), "load"];
+    let loaded = run_zk_with_input(&server, &args, &input.concat()).await;
     loaded.assert_exit(1, "the restore is incomplete");
     expect_output(&server, "getAcl /b", "'world,'anyone\n: r\n").await;
+}
+
+/// The reply to the transaction is lost, so zk ends before it sets the final ACLs.
+#[tokio::test]
+async fn a_load_that_ends_early_opens_neither_new_nor_overwritten_znodes() {
+    let server = TestServer::start().await.unwrap();
+    run_zk(&server, "create /old public").await.text();
+    let proxy = server.proxy().await.unwrap();
+    let lost = proxy.drop_reply(OpCode::MULTI);
+    let input = ["/new", "/new/child", "/old"].map(|path| dump_line(path, "secret", FOREIGN));
+    let address = format!("--server={}", proxy.address());
+    let args = [&[&*address][..], &OVERWRITE].concat();
+    let loaded = run_zk_with_input(&server, &args, &input.concat()).await;
+    lost.wait_until_triggered().await;
+    loaded.assert_exit(3, "the restore is incomplete");
+    for path in ["/new", "/old"] {
+        for line in ["get PATH", "setAcl PATH world:anyone:r", "create PATH/x"] {
+            let run = run_zk(&server, &line.replace("PATH", path)).await;
+            run.assert_exit(1, "Insufficient permission");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_same_login_completes_a_load_that_has_ended_early() {
+    let server = TestServer::start().await.unwrap();
+    let proxy = server.proxy().await.unwrap();
+    let _lost = proxy.drop_reply(OpCode::MULTI);
+    let input = ["/a", "/a/1"].map(|path| dump_line(path, "x", READ_ONLY));
+    for (address, code) in [(proxy.address(), 3), (server.address(), 0)] {
+        let address = format!("--server={address}");
+        let args = [&[&*address, "--auth=digest:a:b"][..], &OVERWRITE].concat();
+        let run = run_zk_with_input(&server, &args, &input.concat()).await;
+        run.assert_exit(code, "");
+    }
+    expect_output(&server, "getAcl /a", "'world,'anyone\n: r\n").await;
+}
+
+#[tokio::test]
+async fn a_znode_that_cannot_be_protected_keeps_its_data_and_the_others_their_acls() {
+    let server = TestServer::start().await.unwrap();
+    // The client can overwrite the data of /b, but not its ACL.
+    for line in ["create /a old", "create /b old world:anyone:cdrw"] {
+        run_zk(&server, line).await.text();
+    }
+    let before = run_zk(&server, "dump /").await;
+    let input = ["/a", "/b"].map(|path| dump_line(path, "secret", FOREIGN));
+    let loaded = run_zk_with_input(&server, &OVERWRITE, &input.concat()).await;
+    loaded.assert_exit(1, "Insufficient permission : /b");
+    expect_output(&server, "dump /", before.text()).await;
+
+    // An equal ACL needs no right to change it.
+    let input =
+        dump_line("/b", "new", ["world", "anyone", "cdrw"]) + &dump_line("/a", "new", READ_ONLY);
+    run_zk_with_input(&server, &OVERWRITE, &input).await.text();
+    expect_output(&server, "get /b", "new\n").await;
+    expect_output(&server, "get /a", "new\n").await;
+    expect_output(&server, "getAcl /a", "'world,'anyone\n: r\n").await;
+}
+
+#[tokio::test]
+async fn a_load_that_needs_a_login_and_gets_none_writes_nothing() {
+    let own = dump_line("/own", "", ["auth", "", "cdrwa"]);
+    for (has_digests, further) in [(false, ""), (true, &*own)] {
+        let server = TestServer::start_with(|config| config.core.auth.digest_enabled = has_digests);
+        let server = server.await.unwrap();
+        let lines = ["/a", "/b", "/b/1"].map(|path| dump_line(path, "", READ_ONLY));
+        let run = run_zk_with_input(&server, &["load"], &(lines.concat() + further)).await;
+        run.assert_exit(1, "nothing was restored: /b needs a temporary ACL");
+        expect_output(&server, "ls /", "[zookeeper]\n").await;
+        run_zk_with_input(&server, &["load"], &lines[0])
+            .await
+            .text();
+    }
 }
 
 #[tokio::test]
@@ -210,4 +292,50 @@ async fn dump_fails_if_the_server_hides_a_part_of_an_acl() {
     run.assert_exit(1, "--auth");
     let run = run_zk(&server, "--auth digest:bob:secret dump /a").await;
     assert_eq!(run.code, Some(0));
+}
+
+#[tokio::test]
+async fn commands_for_a_subtree_continue_after_an_unreadable_znode_and_then_fail() {
+    let server = TestServer::start().await.unwrap();
+    let owner = "--auth digest:bob:secret";
+    for node in ["/t", "/t/a", "/t/b x auth::cdrwa", "/t/b/below", "/t/c"] {
+        let create = format!("{owner} create {node}");
+        run_zk(&server, &create).await.text();
+    }
+    let dump = ["/t", "/t/a", "/t/c"].map(|path| {
+        let acl = r#"[{"scheme":"world","id":"anyone","perms":"cdrwa"}]"#;
+        format!("{{\"path\":\"{path}\",\"kind\":\"persistent\",\"data\":\"\",\"acl\":{acl}}}\n")
+    });
+    for (line, expected) in [
+        ("ls -R /t", "/t\n/t/a\n/t/b\n/t/c\n"),
+        ("tree /t", "/t\n├── a\n├── b (unreadable)\n└── c\n"),
+        ("dump /t", &dump.concat()),
+    ] {
+        let run = run_zk(&server, line).await;
+        run.assert_exit(1, "Insufficient permission : /t/b ");
+        assert_eq!(run.out, expected, "{line}");
+        let complete = run_zk(&server, &format!("{owner} {line}")).await;
+        assert!(complete.text().contains("below"), "{line}");
+        let top = run_zk(&server, &format!("{line}/b")).await;
+        assert_eq!((top.code, &*top.out), (Some(1), ""), "{line}");
+    }
+    let run = run_zk(&server, "setAcl -R /t world:anyone:ra").await;
+    run.assert_exit(1, "Insufficient permission : /t/b ");
+    expect_output(&server, "getAcl /t/c", "'world,'anyone\n: ra\n").await;
+}
+
+#[tokio::test]
+async fn a_dump_leaves_out_the_subtree_of_a_hidden_acl_and_can_be_loaded() {
+    let server = TestServer::start().await.unwrap();
+    let readable = "/t/a x auth::cdrwa,world:anyone:r";
+    for node in ["/t", readable, "/t/a/below", "/t/b"] {
+        let create = format!("--auth digest:bob:secret create {node}");
+        run_zk(&server, &create).await.text();
+    }
+    let dumped = run_zk(&server, "dump /t").await;
+    dumped.assert_exit(1, "the ACL of /t/a hides");
+    let other = TestServer::start().await.unwrap();
+    let loaded = run_zk_with_input(&other, &["load"], &dumped.out).await;
+    loaded.text();
+    expect_output(&other, "ls -R /t", "/t\n/t/b\n").await;
 }

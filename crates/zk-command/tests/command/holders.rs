@@ -1,8 +1,11 @@
-//! `zk holders`. `tests/interop/recipes.rs` runs it on the znodes of real Curator and kazoo.
+//! `zk holders` and `zk recipes`. `tests/interop/recipes.rs` has the znodes of real Curator and
+//! kazoo.
 
 use serde_json::Value;
-use zk_client::Client;
-use zk_recipes::{Layout, LockOptions, Mutex, Semaphore};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use zk_client::{Acl, Client, Id, Perms};
+use zk_recipes::{JobQueue, Layout, LockOptions, Mutex, Queue, Semaphore};
 use zk_testkit::TestServer;
 
 use crate::{expect_output, run_zk};
@@ -21,16 +24,120 @@ async fn read_report(server: &TestServer, path: &str) -> Value {
     run.json().remove(0)
 }
 
-/// The kind, the ids of the holders, and the ids of the waiters.
-#[expect(clippy::indexing_slicing, reason = "a test")]
-async fn summarize(server: &TestServer, path: &str) -> String {
-    let report = read_report(server, path).await;
-    let ids = |key: &str| -> String {
-        let clients = report[key].as_array().unwrap().iter();
-        clients.map(|node| node["id"].as_str().unwrap()).collect()
+/// The recipes that the console's search finds.
+#[expect(clippy::disallowed_methods, reason = "a browser opens a socket")]
+async fn search_in_console(server: &TestServer) -> Vec<Value> {
+    let address = ("127.0.0.1", server.admin_address().unwrap().port());
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let request = "GET /console/api/recipes?path=/ HTTP/1.0\r\nHost: localhost\r\n\r\n";
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.unwrap();
+    let chunk: Value = serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap();
+    chunk.get("found").unwrap().as_array().unwrap().clone()
+}
+
+/// The kind, the ids of the holders, and the ids of the waiters. An uncertain holder has a `?`.
+fn summarize(report: &Value) -> String {
+    let describe = |node: &Value| {
+        let id = node["id"].as_str().or(node["text"].as_str()).unwrap();
+        let mark = if node["may_be_waiting"] == true {
+            "?"
+        } else {
+            ""
+        };
+        format!("{id}{mark}")
     };
+    let ids = |key: &str| String::from_iter(report[key].as_array().unwrap().iter().map(describe));
     let kind = report["kind"].as_str().unwrap();
     format!("{kind} {}|{}", ids("holders"), ids("waiters"))
+}
+
+/// A path, the suffixes of its clients' znodes in the order of their creation, and the summary.
+const TREES: [(&str, &str, &str); 12] = [
+    ("/a", "/lock-0000000002 /lock-0000000001 /other", "lock 1|0"),
+    ("/b", "/latch-0000000001 /latch-0000000002", "election 0|1"),
+    (
+        "/c",
+        "/__READ__0000000001 /__READ__0000000002 /__WRIT__0000000003 /__READ__0000000004",
+        "read_write_lock 01|23",
+    ),
+    // The sequence numbers have overflowed.
+    ("/d", "/lock-2147483647 /lock--2147483648", "lock 0|1"),
+    // The servers have deleted the empty queue.
+    ("/e", "/leases/lease-0000000001", "semaphore 0|"),
+    ("/f", "/leases/a /locks/lock-0000000001", "semaphore 0|1"),
+    // Curator's first waiter has created its lease.
+    (
+        "/g",
+        "/leases/lease-0000000001 /locks/lock-0000000001 /leases/lease-0000000002",
+        "semaphore 02?|1",
+    ),
+    (
+        "/h",
+        "/0123456789abcdef0123456789abcdef -__lock__/__lock__0000000001",
+        "semaphore 0|1",
+    ),
+    // kazoo's first waiter hangs, and blocks the others although all permits are free.
+    ("/i", "-__lock__/__lock__0000000001", "semaphore |0"),
+    ("/j", "/x-1f-0000000007 /x-2e-0000000003", "lock 1|0"),
+    // Two locks have the names of a semaphore's directories.
+    ("/k/leases", "/__lock__0000000001", "lock 0|"),
+    ("/k/locks", "/__lock__0000000001", "lock 0|"),
+];
+
+#[tokio::test]
+async fn the_commands_and_the_console_name_the_same_holders() {
+    let console = "admin.enableServer=true\nadmin.serverPort=0\nadmin.console=read-only";
+    let server = TestServer::start_with_config(console).await.unwrap();
+    let zk = server.client().await.unwrap();
+    for (path, suffixes, expected) in TREES {
+        zk.ensure(path).await.unwrap();
+        for (id, suffix) in suffixes.split(' ').enumerate() {
+            create_client_node(&zk, &format!("{path}{suffix}"), &id.to_string()).await;
+        }
+        assert_eq!(
+            summarize(&read_report(&server, path).await),
+            expected,
+            "{path}"
+        );
+    }
+
+    let in_shell = run_zk(&server, "--json recipes").await.json();
+    assert_eq!(in_shell, search_in_console(&server).await);
+    assert_eq!(in_shell.len(), TREES.len());
+    for (report, (path, _, expected)) in in_shell.iter().zip(TREES) {
+        assert_eq!(report["path"], path);
+        assert_eq!(summarize(report), expected, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn a_search_prints_each_recipe_once_and_continues_after_a_refusal() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    zk.ensure("/app/plain/leases/data").await.unwrap();
+    zk.ensure("/app/plain/locks").await.unwrap();
+    let empty = run_zk(&server, "recipes /app").await;
+    empty.assert_exit(0, "no recipe in /app");
+
+    let _guard = Mutex::new(&zk, "/app/lock").lock().await.unwrap();
+    JobQueue::new(&zk, "/app/mail").put(&1).await.unwrap();
+    Queue::new(&zk, "/app/queue").put("a").await.unwrap();
+    create_client_node(&zk, "/app/web/pod-1", "").await;
+    let expected = "/app/lock\tlock\t1 holding, 0 waiting\n\
+                    /app/mail\tjob queue\t1 ready, 0 running, 0 delayed, 0 dead\n\
+                    /app/queue\tqueue\tlength 1, 0 in work\n\
+                    /app/web\tgroup\tmembers 1\n";
+    expect_output(&server, "recipes /app", expected).await;
+
+    let unreadable = Acl::new(Perms::CREATE, Id::new("world", "anyone"));
+    zk.set_acl("/app/plain", [unreadable]).await.unwrap();
+    let partial = run_zk(&server, "recipes /app").await;
+    partial.assert_exit(1, "Insufficient permission : /app/plain");
+    assert_eq!(partial.out, expected);
+    let refused = run_zk(&server, "getAcl /app/plain").await;
+    refused.assert_exit(1, "the super user");
 }
 
 #[tokio::test]
@@ -59,33 +166,20 @@ async fn the_printed_session_and_znode_are_those_that_other_commands_use() {
 }
 
 #[tokio::test]
-async fn the_names_decide_the_kind_and_the_order() {
+async fn a_schedule_and_the_queue_of_a_semaphore_lead_to_their_holders() {
     let server = TestServer::start().await.unwrap();
     let zk = server.client().await.unwrap();
-    for (directory, names, expected) in [
-        ("/a", "lock-0000000002 lock-0000000001 other", "lock 1|0"),
-        ("/b", "latch-0000000001 latch-0000000002", "election 0|1"),
-        ("/c", "cron-election/lock-0000000001", "election 0|"),
-        (
-            "/d",
-            "__READ__0000000001 __READ__0000000002 __WRIT__0000000003 __READ__0000000004",
-            "read_write_lock 01|23",
-        ),
-        // The sequence numbers have overflowed.
-        ("/e", "lock-2147483647 lock--2147483648", "lock 0|1"),
-        ("/f", "leases/lease-0000000001", "semaphore 0|"),
-        ("/g", "leases/a locks/lock-0000000001", "semaphore 0|1"),
-    ] {
-        for (id, name) in names.split(' ').enumerate() {
-            create_client_node(&zk, &format!("{directory}/{name}"), &id.to_string()).await;
-        }
-        assert_eq!(summarize(&server, directory).await, expected);
-    }
+    let summary_of = async |path| summarize(&read_report(&server, path).await);
+    create_client_node(&zk, "/c/cron-election/lock-0000000001", "0").await;
+    assert_eq!(summary_of("/c").await, "election 0|");
+
+    create_client_node(&zk, "/g/leases/a", "0").await;
+    create_client_node(&zk, "/g/locks/lock-0000000001", "1").await;
     // The first client in the queue of a semaphore has no permit.
-    assert_eq!(summarize(&server, "/g/locks").await, "semaphore 0|1");
+    assert_eq!(summary_of("/g/locks").await, "semaphore 0|1");
     // If that client hangs, it blocks the others although all permits are free.
     zk.delete("/g/leases/a").await.unwrap();
-    assert_eq!(summarize(&server, "/g").await, "semaphore |1");
+    assert_eq!(summary_of("/g").await, "semaphore |1");
 }
 
 #[tokio::test]
@@ -141,4 +235,19 @@ async fn a_path_that_is_no_lock_is_an_error() {
     }
     let missing = run_zk(&server, "holders /missing").await;
     missing.assert_exit(1, "Node does not exist: /missing");
+}
+
+#[tokio::test]
+async fn the_path_of_a_partitioner_shows_the_member_of_each_item() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    let mut member = zk_recipes::Partitioner::new(&zk, "/p", ["orders"]).join("pod-7");
+    let _item = member.next().await.unwrap().unwrap();
+    let run = run_zk(&server, "holders /p").await;
+    let start = "partitioner /p: members 1, held items 1\norders\tpod-7\t0x";
+    assert!(run.text().starts_with(start), "{}", run.out);
+    let report = run_zk(&server, "holders /p --json").await.json();
+    assert_eq!(report[0]["holders"][0]["id"], "pod-7");
+    let lock = run_zk(&server, "holders /p/locks/orders").await;
+    assert!(lock.text().contains("holder   pod-7\n"), "{}", lock.out);
 }

@@ -177,14 +177,71 @@ async fn each_id_gets_an_answer_and_an_unknown_id_fails_the_command() {
     let delayed = put.text().trim_end();
 
     let retry = run_zk(&server, &format!("jobs retry /jobs {first} {first} --json")).await;
-    assert_eq!(retry.json(), [json!({ "id": first, "retried": true })]);
+    let answer = json!({ "id": first, "retried": true, "status": "retried" });
+    assert_eq!(retry.json(), [answer]);
     assert_eq!(count_jobs(&queue).await, [1, 1, 1]);
-    let line = format!("jobs delete /jobs {second} {first} {delayed}");
+    let line = format!("jobs delete /jobs {second} {UNKNOWN_ID} {first} {delayed}");
     let delete = run_zk(&server, &line).await;
-    delete.assert_exit(1, "no delayed or dead job for 1 of 3 ids");
-    let answers = format!("{second}\tdeleted\n{first}\tnot found\n{delayed}\tdeleted\n");
+    delete.assert_exit(1, "1 of 4 jobs were not deleted");
+    let answers = format!(
+        "{second}\tdeleted\n{UNKNOWN_ID}\tnot found\n{first}\tdeleted\n{delayed}\tdeleted\n"
+    );
     assert_eq!(delete.out, answers);
-    assert_eq!(count_jobs(&queue).await, [1, 0, 0]);
+    assert_eq!(count_jobs(&queue).await, [0, 0, 0]);
+}
+
+#[tokio::test]
+async fn the_wrong_jobs_of_a_flood_are_deleted_and_the_good_and_running_ones_stay() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    let queue = JobQueue::new(&zk, PATH);
+    let running = queue.put(&json!("slow")).await.unwrap();
+    let _worker = spawn_failing_worker(&zk);
+    wait_for_stats(&queue, |stats| stats.running == 1).await;
+    queue.pause().await.unwrap();
+    let jobs = Vec::from_iter((0..500).map(Value::from));
+    let ids = queue.put_all(&jobs).await.unwrap();
+
+    let wrong = Vec::from_iter(ids.iter().step_by(2).map(JobId::to_string));
+    let line = format!("jobs delete /jobs {running} {}", wrong.join(" "));
+    let delete = run_zk(&server, &line).await;
+    delete.assert_exit(1, "1 of 251 jobs were not deleted");
+    assert!(delete.out.starts_with(&format!("{running}\tclaimed\n")));
+    let left = queue.list(JobState::Ready, 500).await.unwrap();
+    let good = ids.into_iter().skip(1).step_by(2);
+    assert!(left.iter().map(|job| job.id).eq(good));
+}
+
+#[tokio::test]
+async fn an_unreadable_job_is_named_and_stops_no_other_job() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    for directory in ["/jobs/ready", "/jobs/dead"] {
+        zk.ensure(format!("{directory}/note")).await.unwrap();
+    }
+    let (ready, dead) = ("/jobs/ready/qn-0000000000", "/jobs/dead/1700000000000-a");
+    for job in [
+        format!(r#"{ready} {{"args":1}} digest:app:D/InIHSb7yEEbrWz8b9l71RjZJU=:cdrwa"#),
+        format!(r#"{dead} {{"args":2}} digest:app:D/InIHSb7yEEbrWz8b9l71RjZJU=:cdrwa"#),
+        r#"/jobs/ready/qn-0000000001 {"args":3}"#.to_owned(),
+        r#"/jobs/dead/1700000000001-a {"args":4}"#.to_owned(),
+    ] {
+        run_zk(&server, &format!("create {job}")).await.text();
+    }
+
+    let stats = run_zk(&server, "jobs stats /jobs").await;
+    stats.assert_exit(1, ready);
+    let numbers = "ready\t2\nrunning\t0\ndelayed\t0\ndead\t2\nthe oldest ready job";
+    assert!(stats.out.starts_with(numbers), "{}", stats.out);
+    let list = run_zk(&server, "jobs list /jobs").await;
+    list.assert_exit(1, ready);
+    list.assert_exit(1, dead);
+    assert_eq!(list.out.lines().count(), 2);
+    let retry = run_zk(&server, "jobs retry /jobs --all --state dead").await;
+    retry.assert_exit(1, dead);
+    assert_eq!(retry.out, "retried 1 of 2 dead jobs\n");
+    let delete = run_zk(&server, &format!("jobs delete /jobs {UNKNOWN_ID}")).await;
+    delete.assert_exit(1, "you may not read some jobs");
 }
 
 #[tokio::test]
@@ -231,11 +288,12 @@ async fn a_job_stays_if_its_retry_would_take_rights_from_the_workers() {
     let server = TestServer::start().await.unwrap();
     run_zk(&server, "jobs put /jobs 7 --delay 1h").await.text();
     let job = r#"/jobs/delayed/4000000000000-a {"args":8,"attempts":1}"#;
-    let create = format!("create {job} digest:worker:hash:cdrwa,world:anyone:r");
+    let create =
+        format!("create {job} digest:worker:D/InIHSb7yEEbrWz8b9l71RjZJU=:cdrwa,world:anyone:r");
     run_zk(&server, &create).await.text();
     let refused = run_zk(&server, "jobs retry /jobs --all --state delayed").await;
     refused.assert_exit(1, "Insufficient permission");
-    refused.assert_exit(1, "retried at least 0 of 2 delayed jobs");
+    assert_eq!(refused.out, "retried 0 of 2 delayed jobs\n");
     expect_output(&server, "ls /jobs/ready", "[]\n").await;
 }
 

@@ -3,6 +3,7 @@
 
 mod backup;
 mod bench;
+mod config_rollout;
 mod cron;
 mod doctor;
 mod dump;
@@ -12,11 +13,14 @@ mod inspect;
 mod jobs;
 mod lost_data;
 mod quarantine;
+mod recipe_options;
 mod recipes;
 mod security;
 mod shell;
+mod stored_text;
 mod subtree;
 mod terminal;
+mod value_files;
 mod verbs;
 mod with_lock;
 

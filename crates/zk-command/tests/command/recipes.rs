@@ -76,6 +76,9 @@ async fn numbers_in_json_keep_their_digits() {
     expect_output(&server, &format!("config set /c {NUMBERS}"), "").await;
     assert_eq!(zk.get("/c").await.unwrap().data, NUMBERS);
     let instance = format!("{{\"name\":\"web\",\"id\":\"1\",\"payload\":[\n{NUMBERS}]}}");
+    let foreign = format!(r#"{{"name":"db","id":"1","sslPort":-1,"serials":{NUMBERS}}}"#);
+    zk.ensure("/services/db").await.unwrap();
+    zk.create("/services/db/1", foreign).await.unwrap();
     zk.ensure("/services/web").await.unwrap();
     zk.create("/services/web/1", instance).await.unwrap();
     for line in [
@@ -86,6 +89,7 @@ async fn numbers_in_json_keep_their_digits() {
         "config history /c",
         "config history /c --json",
         "discover /services web --json",
+        "discover /services db --json",
     ] {
         let run = run_zk(&server, line).await;
         assert!(run.text().contains(NUMBERS), "zk {line}: {}", run.out);
@@ -155,6 +159,8 @@ async fn tasks_are_published_paused_and_listed() {
     run_zk(&server, "task pause /t copy").await.text();
     task.lost().await;
     task.release().await.unwrap();
+    let replaced = run_zk(&server, "task put /t copy again").await;
+    replaced.assert_exit(0, "the task stays paused");
     expect_output(&server, "task list /t", "copy\t(paused)\t41\n").await;
     run_zk(&server, "task resume /t copy").await.text();
     assert_eq!(tasks.next().await.unwrap().unwrap().position(), "41");
@@ -170,7 +176,7 @@ async fn tasks_are_published_paused_and_listed() {
 #[tokio::test]
 async fn recipes_work_with_a_restricted_root_and_without_admin() {
     let server = TestServer::start().await.unwrap();
-    let operator = "digest:operator:hash:cdrwa";
+    let operator = "digest:operator:D/InIHSb7yEEbrWz8b9l71RjZJU=:cdrwa";
     for line in [
         format!("create /shop x {operator},ip:127.0.0.1:cdrw"),
         format!("create /shop/limit 0 {operator},ip:127.0.0.1:cdrw"),

@@ -108,7 +108,17 @@ async fn a_backup_needs_only_the_options_of_every_other_command() {
     let file = directory.path().join("backup");
     let backup = ["backup", file.to_str().unwrap()];
     for (user, args, code, message) in [
-        ("admin", &["create", "/a", "x", "digest:a:b:r"][..], 0, ""),
+        (
+            "admin",
+            &[
+                "create",
+                "/a",
+                "x",
+                "digest:a:D/InIHSb7yEEbrWz8b9l71RjZJU=:r",
+            ][..],
+            0,
+            "",
+        ),
         ("bob", &backup, 1, "access denied"),
         ("admin", &backup, 0, ""),
     ] {

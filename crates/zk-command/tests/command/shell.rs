@@ -46,8 +46,8 @@ async fn watches_are_printed_and_removed() {
     let lines = "create /a 1\nget -w /a\nstat -w /a\naddWatch -m persistent /a\n\
         removewatches -p /a\nremovewatches -d /a\nremovewatches /a\nprintwatches\n";
     let run = run_zk_with_input(&server, &["--json"], lines).await;
-    // The last removal finds no watch. printwatches runs after it and succeeds.
-    assert_eq!(run.code, Some(0), "{}", run.err);
+    // The last removal finds no watch. printwatches still runs.
+    assert_eq!(run.code, Some(1), "{}", run.err);
     assert_eq!(run.err.matches("No such watcher").count(), 1, "{}", run.err);
     let expected = "{\"message\":\"printwatches is on\"}\n";
     assert!(run.out.ends_with(expected), "{}", run.out);
@@ -71,14 +71,22 @@ async fn a_closed_session_can_be_opened_again() {
     let server = TestServer::start().await.unwrap();
     let lines = "create -e /mine\nclose\nls /\nconnect\nls /\n";
     let run = run_zk_with_input(&server, &[], lines).await;
-    assert_eq!(run.text(), "Created /mine\n[zookeeper]\n");
+    assert_eq!(
+        (run.code, &*run.out),
+        (Some(2), "Created /mine\n[zookeeper]\n")
+    );
     assert!(run.err.contains("Not connected"), "{}", run.err);
 }
 
 #[tokio::test]
-async fn the_shell_returns_the_exit_code_of_the_last_line() {
+async fn a_script_returns_the_exit_code_of_its_last_failure() {
     let server = TestServer::start().await.unwrap();
-    for (lines, code) in [("get /no\n", 1), ("nonsense\n", 2), ("get /no\nls /\n", 0)] {
+    for (lines, code) in [
+        ("get /no\n", 1),
+        ("get /no\nnonsense\n", 2),
+        ("get /no\nls /\n", 1),
+        ("ls /\n", 0),
+    ] {
         let run = run_zk_with_input(&server, &[], lines).await;
         assert_eq!(run.code, Some(code), "{lines}: {}", run.err);
     }
@@ -106,5 +114,33 @@ async fn the_shell_reports_a_lost_server_and_waits_for_a_limited_time() {
             wait_for_output(shell).await.code,
             Some(if comes_back { 0 } else { 3 })
         );
+    }
+}
+
+#[tokio::test]
+async fn a_script_continues_after_a_wrong_line_and_then_fails() {
+    let server = TestServer::start().await.unwrap();
+    let script = "\u{feff}# the limits\r\ncreate /v old\r\nset /v \"first\r\nget /v\r\n# done\r\n";
+    let run = run_zk_with_input(&server, &[], script).await;
+    assert_eq!((run.code, &*run.out), (Some(2), "Created /v\nold\n"));
+    assert_eq!(run.err.lines().count(), 1, "{}", run.err);
+
+    let as_zkcli = run_zk_with_input(&server, &["--exit-as-zkcli"], "get /no\nget /v\n").await;
+    assert_eq!(as_zkcli.text(), "old\n");
+}
+
+#[tokio::test]
+async fn a_habit_of_an_older_shell_gets_a_hint() {
+    let server = TestServer::start().await.unwrap();
+    for (line, hint) in [
+        ("rmr /a", "deleteall /a"),
+        ("delete /a 0", "-v 0"),
+        ("set /a data 3", "-v 3"),
+        ("set /a", "--file"),
+        ("jobs put --delay 60 /jobs 1", "60s"),
+    ] {
+        let run = run_zk(&server, line).await;
+        assert_eq!(run.code, Some(2), "{line}");
+        assert!(run.err.contains(hint), "{line}: {}", run.err);
     }
 }

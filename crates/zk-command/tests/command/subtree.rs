@@ -242,7 +242,7 @@ async fn original_items_do_not_hinder_raising_the_counter() {
 }
 
 #[tokio::test]
-async fn a_temporary_acl_is_narrow_and_a_signal_does_not_leave_it_behind() {
+async fn a_temporary_acl_adds_only_zk_and_a_signal_does_not_leave_it_behind() {
     let test = BackupFixture::start().await;
     let zk = &test.client;
     let acl = vec![Acl::new(Perms::READ | Perms::ADMIN, Id::anyone())];
@@ -258,9 +258,9 @@ async fn a_temporary_acl_is_narrow_and_a_signal_does_not_leave_it_behind() {
     test.back_up("b").await.text();
     let backup = test.path("b");
 
-    for (signal, login, scheme) in [
-        (Signal::INT, None, "world"),
-        (Signal::TERM, Some("--auth=digest:a:b"), "digest"),
+    for (signal, login, user) in [
+        (Signal::INT, None, "zk-restore:"),
+        (Signal::TERM, Some("--auth=digest:a:b"), "a:"),
     ] {
         zk.set_acl("/q", vec![Acl::open()]).await.unwrap();
         test.zk("deleteall /q").await.text();
@@ -281,9 +281,13 @@ async fn a_temporary_acl_is_narrow_and_a_signal_does_not_leave_it_behind() {
         let held = proxy.pause_frames(Direction::ToClient);
         let created = async { while zk.exists("/q").await.unwrap().is_none() {} };
         with_hang_timeout(created).await;
-        let temporary = zk.get_acl("/q").await.unwrap().0.pop().unwrap();
-        assert_eq!(temporary.perms, Perms::CREATE | Perms::ADMIN);
-        assert_eq!(temporary.id.scheme, scheme);
+        let mut temporary = zk.get_acl("/q").await.unwrap().0;
+        let own = temporary.pop().unwrap().id;
+        assert!(
+            own.scheme == "digest" && own.id.starts_with(user),
+            "{own:?}"
+        );
+        assert_eq!(temporary, acl);
         let pid = Pid::from_raw(child.id().unwrap().try_into().unwrap());
         kill_process(pid.unwrap(), signal).unwrap();
         drop(held);

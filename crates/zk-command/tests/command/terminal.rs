@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use zk_recipes::{LockOptions, Mutex};
 use zk_testkit::TestServer;
 
+use super::with_lock::EXIT_LOST;
 use super::{HANG_TIMEOUT, with_hang_timeout, zk_command};
 
 /// The binary on a terminal, and the user's side of this terminal.
@@ -102,10 +103,27 @@ impl Terminal {
         self.expect_success().await;
     }
 
-    async fn expect_success(mut self) {
-        let ended = tokio::time::timeout(HANG_TIMEOUT, self.child.wait()).await;
-        assert_eq!(ended.unwrap().unwrap().code(), Some(0));
+    async fn expect_success(self) {
+        self.expect_exit_code(0).await;
     }
+
+    async fn expect_exit_code(mut self, code: i32) {
+        let ended = tokio::time::timeout(HANG_TIMEOUT, self.child.wait()).await;
+        assert_eq!(ended.unwrap().unwrap().code(), Some(code));
+    }
+}
+
+/// Runs a command at a terminal, and returns all that it has shown.
+pub(super) async fn run_at_terminal(server: &TestServer, args: &[&str]) -> String {
+    let mut terminal = Terminal::start(server, args, Path::new(""));
+    let mut shown = Vec::new();
+    while let Some(more) = with_hang_timeout(terminal.screen_output.recv()).await {
+        shown.extend(more);
+    }
+    terminal.expect_success().await;
+    let shown = String::from_utf8(shown).unwrap().replace("\r\n", "\n");
+    // A spinner erases its line in this way.
+    shown.replace("\r\x1b[2K", "")
 }
 
 #[tokio::test]
@@ -266,7 +284,8 @@ async fn suspend_and_continue(timeout: &str, is_lost: bool) {
     }
     let end = if is_lost { "ended" } else { "interrupted" };
     terminal.expect_text(end).await;
-    terminal.expect_success().await;
+    let code = if is_lost { EXIT_LOST } else { 0 };
+    terminal.expect_exit_code(code).await;
 }
 
 #[tokio::test]
@@ -284,9 +303,10 @@ async fn a_background_command_that_reads_from_the_terminal_is_ended() {
         if foreground {
             terminal.press_keys("text\r");
             terminal.expect_text("got text").await;
+            terminal.expect_success().await;
         } else {
             terminal.expect_text("--foreground").await;
+            terminal.expect_exit_code(126).await;
         }
-        terminal.expect_success().await;
     }
 }

@@ -50,6 +50,10 @@ async fn top_prints_the_busiest_client_first() {
     let id = busy.session().session_id.to_string();
     assert_eq!(first["session"], format!("..{}", &id[id.len() - 6..]));
     assert_eq!(run_zk(&server, "top").await.out.lines().count(), 3);
+
+    let silent = TestServer::start_with_config("4lw.commands.whitelist=srvr");
+    let run = run_zk(&silent.await.unwrap(), "top").await;
+    run.assert_exit(1, "add load to 4lw.commands.whitelist");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -192,7 +196,8 @@ async fn json_has_the_exact_zxid_and_session_id_as_text() {
 
 #[tokio::test]
 async fn acls_quotas_and_identities_are_shown() {
-    let server = TestServer::start().await.unwrap();
+    let server = TestServer::start_with(|config| config.core.enforce_quota = true);
+    let server = server.await.unwrap();
     let as_bob =
         async |line: &str| run_zk(&server, &format!("--auth digest:bob:secret {line}")).await;
     let created = as_bob("create /a x auth::cdrwa,world:anyone:r").await;
@@ -225,19 +230,52 @@ async fn acls_quotas_and_identities_are_shown() {
     expect_output(&server, "ls /zookeeper/quota", "[]\n").await;
 }
 
+/// A server that answers only the four-letter words that it allows by default.
+async fn start_quota_server(is_enforced: bool) -> TestServer {
+    let server = TestServer::start_with(|config| {
+        config.core.enforce_quota = is_enforced;
+        config.client_port.four_letter_words = Default::default();
+    });
+    let server = server.await.unwrap();
+    run_zk(&server, "create /a").await.text();
+    server
+}
+
 #[tokio::test]
-async fn a_hard_limit_that_the_server_does_not_enforce_causes_a_warning() {
-    for is_enforced in [false, true] {
-        let server = TestServer::start_with(|config| config.core.enforce_quota = is_enforced);
-        let server = server.await.unwrap();
-        run_zk(&server, "create /a").await.text();
-        for (flag, is_hard) in [("-n", false), ("-N", true), ("-B", true)] {
-            let run = run_zk(&server, &format!("setquota {flag} 5 /a")).await;
-            assert_eq!(run.text(), "");
-            let has_warning = run.err.contains("set enforceQuota=true on all servers");
-            assert_eq!(has_warning, is_hard && !is_enforced, "{flag}: {}", run.err);
-        }
+async fn a_limit_that_would_have_no_effect_is_refused() {
+    let server = start_quota_server(false).await;
+    for flag in ["-N", "-B"] {
+        let run = run_zk(&server, &format!("setquota {flag} 5 /a")).await;
+        run.assert_exit(1, "set enforceQuota=true on all servers");
     }
+    let run = run_zk(&server, "setquota -n 5 /").await;
+    run.assert_exit(2, "no quota to /");
+    expect_output(&server, "ls /zookeeper/quota", "[]\n").await;
+    expect_output(&server, "setquota -n 5 /a", "").await;
+    let listed = run_zk(&server, "listquota /a").await;
+    assert_eq!((listed.code, &*listed.err), (Some(0), ""));
+
+    // zkCli sets such a limit.
+    let set = "set /zookeeper/quota/a/zookeeper_limits count=5,bytes=-1=;countHardLimit=9";
+    run_zk(&server, set).await.text();
+    let listed = run_zk(&server, "listquota /a").await;
+    listed.assert_exit(0, "enforceQuota=false");
+}
+
+#[tokio::test]
+async fn a_hard_limit_is_set_only_if_each_server_enforces_it() {
+    let (server, other) = tokio::join!(start_quota_server(true), start_quota_server(false));
+    // The session goes to one of the two servers, at random.
+    let both = format!("--server {},{}", server.address(), other.address());
+    for _ in 0..4 {
+        let run = run_zk(&server, &format!("{both} setquota -N 2 /a")).await;
+        run.assert_exit(1, "enforceQuota=false");
+    }
+    let run = run_zk(&server, "setquota -N 2 /a").await;
+    assert_eq!((run.code, &*run.err), (Some(0), ""));
+    run_zk(&server, "create /a/1").await.text();
+    let run = run_zk(&server, "create /a/2").await;
+    run.assert_exit(1, "Quota has exceeded");
 }
 
 #[tokio::test]

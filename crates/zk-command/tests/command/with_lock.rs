@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use zk_client::SessionId;
@@ -10,9 +10,11 @@ use zk_recipes::Mutex;
 use zk_testkit::{Direction, TestServer};
 
 use super::{
-    HANG_TIMEOUT, expect_output, run_zk, run_zk_with_args, spawn_zk, wait_for_output,
-    with_hang_timeout,
+    HANG_TIMEOUT, expect_output, run_zk, run_zk_with_args, run_zk_with_input, spawn_zk,
+    wait_for_output, with_hang_timeout, zk_command,
 };
+
+pub(super) const EXIT_LOST: i32 = 123;
 
 #[tokio::test]
 async fn zk_returns_the_exit_code_of_the_command() {
@@ -75,9 +77,12 @@ async fn a_barrier_holds_commands_back_until_it_is_removed() {
     assert_eq!((one.text(), two.text()), ("ran\n", "ran\n"));
 }
 
+fn pid_of(zk: &Child) -> Pid {
+    Pid::from_raw(zk.id().unwrap().try_into().unwrap()).unwrap()
+}
+
 pub(super) fn terminate(zk: &Child) {
-    let pid = i32::try_from(zk.id().unwrap()).unwrap();
-    kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
+    kill_process(pid_of(zk), Signal::TERM).unwrap();
 }
 
 /// At this time, zk has not started the command yet. The signal interrupts only the wait.
@@ -107,13 +112,10 @@ async fn the_disconnect_timeout_releases_the_lock_of_a_killed_zk() {
     zk.args(["/held", "--", "sh", "-c", "echo $$; exec sleep 1000"]);
     let mut zk = zk.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(zk.stdout.take().unwrap()).lines();
-    let sleeping = lines.next_line().await.unwrap().unwrap();
+    lines.next_line().await.unwrap().unwrap();
     zk.kill().await.unwrap();
     let mutex = Mutex::new(&client, "/held");
     let guard = tokio::time::timeout(HANG_TIMEOUT / 2, mutex.lock()).await;
-    // The command of a killed zk continues to run, so the test ends it.
-    let sleeping = Pid::from_raw(sleeping.parse().unwrap()).unwrap();
-    kill_process(sleeping, Signal::KILL).unwrap();
     guard.unwrap().unwrap().release().await.unwrap();
 }
 
@@ -146,17 +148,15 @@ async fn start_script(
 #[tokio::test]
 async fn the_command_is_ended_if_the_lock_is_lost() {
     let server = TestServer::start().await.unwrap();
-    for (script, code) in [
-        (WAITING_SCRIPT.to_owned(), 128 + 15),
-        (
-            format!("trap '' TERM; {WAITING_SCRIPT}; wait; wait"),
-            128 + 9,
-        ),
+    for script in [
+        WAITING_SCRIPT.to_owned(),
+        format!("trap 'exit 0' TERM; {WAITING_SCRIPT}"),
+        format!("trap '' TERM; {WAITING_SCRIPT}; wait; wait"),
     ] {
         let (child, mut out) = start_script(&server, "lock --grace 200ms /held", &script).await;
         expire_holder(&server).await;
         let run = wait_for_output(child).await;
-        assert_eq!(run.code, Some(code), "{script}: {}", run.err);
+        assert_eq!(run.code, Some(EXIT_LOST), "{script}: {}", run.err);
         assert!(run.err.contains("lost"), "{}", run.err);
         // The grandchild still had the output open. It ends together with its group.
         let end = with_hang_timeout(out.next_line()).await;
@@ -174,7 +174,7 @@ async fn the_command_is_ended_if_the_lock_is_lost_and_the_output_closed() {
     let mut out = BufReader::new(child.stdout.take().unwrap()).lines();
     assert_eq!(out.next_line().await.unwrap().unwrap(), "running");
     expire_holder(&server).await;
-    assert_eq!(wait_for_output(child).await.code, Some(128 + 15));
+    assert_eq!(wait_for_output(child).await.code, Some(EXIT_LOST));
 }
 
 /// Without a server, the lease expires. The command must end before another client could get the
@@ -186,7 +186,7 @@ async fn the_command_is_ended_if_the_server_stops() {
         start_script(&server, "--json --timeout 2s elect /held", WAITING_SCRIPT).await;
     server.stop().await.unwrap();
     let run = wait_for_output(child).await;
-    assert_eq!(run.code, Some(128 + 15), "{}", run.err);
+    assert_eq!(run.code, Some(EXIT_LOST), "{}", run.err);
     let notice: serde_json::Value = serde_json::from_str(run.err.trim()).unwrap();
     let message = notice["message"].as_str().unwrap();
     let expected = "the session may have expired";
@@ -249,7 +249,8 @@ async fn child_processes_of_the_command_have_the_grace_period_to_end() {
                 terminate(&child);
             }
             let ended = with_hang_timeout(child.wait()).await;
-            assert_eq!(ended.unwrap().code(), Some(128 + 15));
+            let code = if is_lost { EXIT_LOST } else { 128 + 15 };
+            assert_eq!(ended.unwrap().code(), Some(code));
             assert_eq!(done.exists(), is_done, "{trap}, lost: {is_lost}");
             let _ = std::fs::remove_file(&done);
             let end = with_hang_timeout(out.next_line()).await;
@@ -287,4 +288,132 @@ async fn a_grace_period_that_outlasts_the_lock_causes_a_warning() {
     let args = ["lock", "--grace=1h", "/held", "--", "true"];
     let run = wait_for_output(spawn_zk(&server, &args)).await;
     assert!(run.err.contains("--grace is longer than"), "{}", run.err);
+}
+
+#[tokio::test]
+async fn a_loss_after_a_signal_has_the_exit_code_of_a_loss() {
+    let server = TestServer::start().await.unwrap();
+    let script = "trap 'trap \"exit 0\" TERM; echo signalled' TERM; echo running; \
+        while :; do sleep 0.1; done";
+    let (child, mut out) = start_script(&server, "lock /held", script).await;
+    terminate(&child);
+    assert_eq!(out.next_line().await.unwrap().unwrap(), "signalled");
+    expire_holder(&server).await;
+    assert_eq!(wait_for_output(child).await.code, Some(EXIT_LOST));
+}
+
+/// The command stops zk, and ends before zk continues.
+#[tokio::test]
+async fn a_loss_counts_also_if_zk_sees_the_end_of_the_command_first() {
+    let server = TestServer::start().await.unwrap();
+    let client = server.client().await.unwrap();
+    let script = "kill -STOP $PPID; echo running";
+    let (child, _out) = start_script(&server, "--timeout 5s lock /held", script).await;
+    let guard = with_hang_timeout(Mutex::new(&client, "/held").lock()).await;
+    guard.unwrap().release().await.unwrap();
+    kill_process(pid_of(&child), Signal::CONT).unwrap();
+    let run = wait_for_output(child).await;
+    run.assert_exit(EXIT_LOST, "lost /held");
+}
+
+/// The output ends only when all processes of the command have ended.
+#[tokio::test]
+async fn the_command_and_its_children_end_if_zk_is_killed() {
+    let server = TestServer::start().await.unwrap();
+    let script = format!("trap '' TERM HUP INT; {WAITING_SCRIPT}");
+    for verb in [
+        &["lock", "/lock"][..],
+        &["elect", "/elect"],
+        &["semaphore", "--limit", "1", "/semaphore"],
+        &["cron", "/cron", "@every 100ms"],
+    ] {
+        let args = [verb, &["--", "sh", "-c", &script]].concat();
+        let child = zk_command(&server, &args).process_group(0).spawn();
+        let mut child = child.unwrap();
+        let mut out = BufReader::new(child.stdout.take().unwrap()).lines();
+        assert_eq!(out.next_line().await.unwrap().unwrap(), "running");
+        kill_process_group(pid_of(&child), Signal::KILL).unwrap();
+        let end = with_hang_timeout(out.next_line()).await;
+        assert_eq!(end.unwrap(), None, "{verb:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_command_is_supervised_from_its_first_moment() {
+    let server = TestServer::start().await.unwrap();
+    for (option, path) in [("--grace=1s", "/group"), ("--foreground", "/foreground")] {
+        let script = "kill -KILL $PPID; exec sleep 1000";
+        let run =
+            run_zk_with_args(&server, &["lock", option, path, "--", "sh", "-c", script]).await;
+        assert_eq!(run.code, None, "{}", run.err);
+    }
+}
+
+/// The background process prints its line only after zk has ended.
+#[tokio::test]
+async fn a_process_that_the_command_leaves_behind_outlives_zk() {
+    let server = TestServer::start().await.unwrap();
+    let script = "(while kill -0 $PPID 2>/dev/null; do sleep 0.1; done; sleep 0.2; echo alive) &";
+    let run = run_zk_with_args(&server, &["lock", "/held", "--", "sh", "-c", script]).await;
+    assert_eq!(run.text(), "alive\n");
+}
+
+#[tokio::test]
+async fn the_command_gets_the_standard_input_and_no_further_descriptor() {
+    let server = TestServer::start().await.unwrap();
+    let script = "cat; ls /proc/$$/fd";
+    let mut direct = Command::new("sh");
+    let direct = direct.args(["-c", script]).stdin(Stdio::null()).output();
+    let descriptors = String::from_utf8(direct.await.unwrap().stdout).unwrap();
+    let args = ["lock", "/held", "--", "sh", "-c", script];
+    let run = run_zk_with_input(&server, &args, "input\n").await;
+    assert_eq!(run.text(), format!("input\n{descriptors}"));
+}
+
+/// An upgrade replaces the binary while zk waits for the lock.
+#[tokio::test]
+async fn the_command_runs_after_the_binary_of_zk_was_deleted() {
+    let server = TestServer::start().await.unwrap();
+    let client = server.client().await.unwrap();
+    let guard = Mutex::new(&client, "/held").lock().await.unwrap();
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let binary = dir.path().join("zk");
+    std::fs::hard_link(env!("CARGO_BIN_EXE_zk"), &binary).unwrap();
+    let mut zk = Command::new(&binary);
+    zk.args(["--server", &server.connect_string()]);
+    zk.args(["lock", "/held", "--", "echo", "ran"]);
+    let child = zk.stdout(Stdio::piped()).kill_on_drop(true).spawn();
+    dir.close().unwrap();
+    guard.release().await.unwrap();
+    assert_eq!(wait_for_output(child.unwrap()).await.text(), "ran\n");
+}
+
+#[tokio::test]
+async fn an_ignored_signal_ends_neither_zk_nor_the_command() {
+    let server = TestServer::start().await.unwrap();
+    for signal in ["HUP", "INT"] {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &format!("trap '' {signal}; exec \"$0\" \"$@\"")]);
+        shell.arg(env!("CARGO_BIN_EXE_zk"));
+        shell.args(["--server", &server.connect_string()]);
+        shell.args(["lock", "/held", "--", "sh", "-c"]);
+        shell.arg(format!("kill -{signal} $PPID $$; echo ran"));
+        let child = shell.stdout(Stdio::piped()).kill_on_drop(true).spawn();
+        assert_eq!(wait_for_output(child.unwrap()).await.text(), "ran\n");
+    }
+}
+
+#[tokio::test]
+async fn a_wait_of_zero_tries_once() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    let _held = Mutex::new(&zk, "/held").lock().await.unwrap();
+    for (line, code) in [
+        ("lock --wait 0 /free -- true", 0),
+        ("lock --wait 0 /held -- true", 124),
+        ("barrier wait --wait 0 /none", 0),
+    ] {
+        let run = run_zk(&server, line).await;
+        assert_eq!(run.code, Some(code), "{line}: {}", run.err);
+    }
 }

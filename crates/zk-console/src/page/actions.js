@@ -29,11 +29,11 @@ const RETRY_EFFECTS = {
   delayed: 'goes to the end of the queue now, and keeps its count of failed attempts.',
 };
 
-/** The buttons of a delayed or dead job. */
+/** The buttons of a ready, delayed or dead job. */
 export function jobButtons(path, state, { id }) {
   const question = (before, after) => () => h('p', {}, before, h('code', {}, id), after);
   return [
-    confirmed('Retry', id, question('Retry the job ', `? It ${RETRY_EFFECTS[state]}`), 'change_job', { path, action: 'retry', id }),
+    state !== 'ready' && confirmed('Retry', id, question('Retry the job ', `? It ${RETRY_EFFECTS[state]}`), 'change_job', { path, action: 'retry', id }),
     confirmed('Delete', id, question('Delete the job ', '? This cannot be undone.'), 'change_job', { path, action: 'delete', id }),
   ];
 }
@@ -44,7 +44,7 @@ export function jobQueueButtons(path, isPaused) {
     ? ['Resume', 'The workers begin jobs again.']
     : ['Pause', 'Running jobs finish, and no other job begins until you resume the queue. Producers can still add jobs.'];
   const question = () => h('p', {}, `${text} `, h('code', {}, path), `? ${effect}`);
-  const byId = (verb, action, hint) => button(`${verb} by id`, path, () => ask(`${verb} a delayed or dead job`,
+  const byId = (verb, action, states, hint) => button(`${verb} by id`, path, () => ask(`${verb} a ${states} job`,
     [h('label', {}, 'Id', h('input', { name: 'id', required: true, autocomplete: 'off' })), h('p', { class: 'hint' }, hint)], verb,
     async ({ id }) => {
       await post('change_job', { path, action, id: id.trim() });
@@ -52,8 +52,8 @@ export function jobQueueButtons(path, isPaused) {
     }));
   return [
     confirmed(text, path, question, 'pause_jobs', { path, is_paused: !isPaused }),
-    byId('Retry', 'retry', 'The job goes to the end of the queue now.'),
-    byId('Delete', 'delete', 'This cannot be undone.'),
+    byId('Retry', 'retry', 'delayed or dead', 'The job goes to the end of the queue now.'),
+    byId('Delete', 'delete', 'ready, delayed or dead', 'This cannot be undone.'),
   ];
 }
 
@@ -82,18 +82,20 @@ function changeAllJobs(text, question, request) {
     };
     const onsubmit = async (event) => {
       event.preventDefault();
-      let [changed, cursor, isStopped] = [0, null, false];
+      let [changed, refused, firstRefusal, cursor, isStopped] = [0, 0, null, null, false];
+      const refusals = () => refused > 0 && h('p', {}, `You lack the rights for ${plural(refused, 'job')}. ${firstRefusal}`);
       offer('Stop', () => (isStopped = true));
       try {
         do {
           update(status, `${verb} ${plural(changed, 'job')} so far. The work stops if you close this dialog.`);
           const chunk = await post('change_jobs', { ...request, cursor });
-          [changed, cursor] = [changed + chunk.changed, chunk.cursor];
+          [changed, refused, cursor] = [changed + chunk.changed, refused + chunk.refused, chunk.cursor];
+          firstRefusal ??= chunk.first_refusal;
         } while (cursor && !isStopped && status.isConnected);
-        update(status, `${cursor ? 'Stopped before the end' : 'Finished'}. ${verb} ${plural(changed, 'job')}.`);
+        update(status, `${cursor ? 'Stopped before the end' : 'Finished'}. ${verb} ${plural(changed, 'job')}.`, refusals());
       } catch (error) {
         // The request that has failed may have changed jobs too.
-        update(status, `Stopped by an error. ${verb} at least ${plural(changed, 'job')}.`, problem(error));
+        update(status, `Stopped by an error. ${verb} at least ${plural(changed, 'job')}.`, refusals(), problem(error));
       }
       offer('Close', close);
     };

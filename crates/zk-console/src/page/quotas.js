@@ -62,7 +62,7 @@ function edit({ path, limits, version }, load) {
       title: 'The path of a znode below the root', autofocus: !path, spellcheck: 'false' })),
     LIMITS.map(([name, , , , label], index) => h('label', {}, label, h('input', { name, type: 'number', min: 0, max: Number.MAX_SAFE_INTEGER,
       placeholder: 'no limit', value: limits[name] >= 0 && limits[name], autofocus: Boolean(path) && index === 0 }))),
-    h('p', { class: 'hint' }, 'Servers refuse writes only if ', h('code', {}, 'enforceQuota'), ' is set in their configuration. ',
+    h('p', { class: 'hint' }, 'A limit that refuses writes needs ', h('code', {}, 'enforceQuota=true'), ' on all servers. ',
       path && 'Remove all limits to delete the quota.'),
   ];
   ask(path ? 'Change the quota' : 'Set a quota', fields, 'Save', async (given) => {

@@ -115,17 +115,20 @@ function entry({ path }, { text, level, tables }) {
 /** Returns the text in a participant's znode, or its session. */
 const nameOf = ({ text, session, name }) => (text !== REVOKED && text) || (session ? `session ${session}` : name);
 
-function contest({ kind, holders, holding, waiters, waiting }, holds, waits, nobody) {
+function contest({ kind, holders, holding, has_uncertain_holder: hasUncertain, waiters, waiting }, holds, waits, nobody) {
+  const stateOf = (one) => (one.may_be_waiting ? `${holds}, or is the first waiter` : holds);
   // The data of a leader is its name, which other clients read.
   const holderRow = (one) => (one.text === REVOKED
-    ? [{ ...one, text: '' }, `${holds}, was asked to release`]
-    : [one, holds, kind !== 'election' && askToRelease(one, nameOf(one))]);
+    ? [{ ...one, text: '' }, `${stateOf(one)}, was asked to release`]
+    : [one, stateOf(one), kind !== 'election' && askToRelease(one, nameOf(one))]);
   const lead = holding > 0 ? `${holders[0] ? nameOf(holders[0]) : 'An unknown client'} ${holds}` : nobody;
   const others = holding > 1 ? ` with ${number(holding - 1)} more` : '';
+  const held = hasUncertain ? `${number(holding)} or ${number(holding + 1)} permits are taken` : `${lead}${others}`;
+  const holderCount = holding + (hasUncertain ? 1 : 0);
   return {
-    level: holding > 0 ? 'good' : 'warn',
-    text: `${lead}${others}${waiting > 0 ? ` · ${number(waiting)} ${waits === 'waits' ? 'waiting' : 'standing by'}` : ''}`,
-    tables: table([...holders.map(holderRow), ...waiters.map((one) => [one, waits])], holding + waiting),
+    level: holderCount > 0 ? 'good' : 'warn',
+    text: `${held}${waiting > 0 ? ` · ${number(waiting)} ${waits === 'waits' ? 'waiting' : 'standing by'}` : ''}`,
+    tables: table([...holders.map(holderRow), ...waiters.map((one) => [one, waits])], holderCount + waiting),
   };
 }
 
@@ -145,9 +148,9 @@ function jobQueue({ path, is_paused: isPaused, ready, running, delayed, dead }) 
   };
 }
 
-function jobTable(path, state, name, { count, jobs }, timeHeading, formatTime) {
-  if (jobs.length === 0) return null;
-  const hasButtons = state === 'dead' || state === 'delayed';
+function jobTable(path, state, name, { count, jobs, unreadable }, timeHeading, formatTime) {
+  if (jobs.length + unreadable.length === 0) return null;
+  const hasButtons = state !== 'running';
   const headings = ['Id', timeHeading, 'Arguments', 'Failed attempts', 'Last error', ...(hasButtons ? ['Actions'] : [])];
   return h('div', { class: 'jobs', 'data-key': name },
     h('div', { class: 'toolbar' }, h('h3', {}, name), state !== 'running' && h('div', { class: 'row-actions' }, jobStateButtons(path, state, count))),
@@ -160,7 +163,8 @@ function jobTable(path, state, name, { count, jobs }, timeHeading, formatTime) {
         h('td', {}, number(job.attempts)),
         h('td', { class: 'error' }, job.error ?? '–', job.host && h('div', { class: 'host' }, `on ${job.host}`)),
         hasButtons && h('td', {}, h('div', { class: 'row-actions' }, jobButtons(path, state, job)))))))),
-    count > jobs.length && h('p', { class: 'hint' }, `The first ${number(jobs.length)} of ${number(count)}. `, h('code', {}, 'zk jobs list'), ' shows more.'));
+    unreadable.length > 0 && h('p', { class: 'hint' }, `You may not read ${plural(unreadable.length, 'job')}: `, h('code', {}, unreadable.join(', '))),
+    count > jobs.length + unreadable.length && h('p', { class: 'hint' }, `The first ${number(jobs.length + unreadable.length)} of ${number(count)}. `, h('code', {}, 'zk jobs list'), ' shows more.'));
 }
 
 function queue({ length, claimed, next }) {
@@ -192,14 +196,47 @@ function group({ size, members }) {
   return { level: 'good', text: plural(size, 'member'), tables: table(members.map((one) => [one, one.name]), size) };
 }
 
-function configuration({ path, kept, revisions, is_staged: isStaged }) {
+function configuration({ path, kept, revisions, is_staged: isStaged, instances, instance_count: instanceCount }) {
   const [current] = revisions;
+  const isRejected = instances.some((one) => one.rejection !== null);
+  const facts = [
+    current && `Published ${ago(current.since_ms)}`,
+    plural(kept, 'revision'),
+    instanceCount > 0 && plural(instanceCount, 'instance'),
+    isStaged && 'a new value is being tried',
+    isRejected && 'an instance rejects the newest value',
+  ];
+  const history = revisions.map((one) => [one, `revision ${numberOf(one)}${one === current ? ', current' : ''}`, revisionButtons(path, one, revisions)]);
   return {
-    level: isStaged ? 'warn' : 'good',
-    text: `Published ${ago(current?.since_ms)} · ${plural(kept, 'revision')}${isStaged ? ' · a new value is being tried' : ''}`,
-    tables: table(revisions.map((one) => [one, `revision ${numberOf(one)}${one === current ? ', current' : ''}`, revisionButtons(path, one, revisions)]),
-      kept, 'History'),
+    level: isStaged || isRejected ? 'warn' : 'good',
+    text: facts.filter(Boolean).join(' · '),
+    tables: [instanceTable(instances, instanceCount), table(history, kept, 'History')],
   };
+}
+
+/** Shows which value each instance uses. */
+function instanceTable(instances, total) {
+  if (instances.length === 0) return null;
+  return [
+    h('div', { class: 'scroll', 'data-key': 'Instances' }, h('table', { 'aria-label': 'Instances' },
+      h('thead', {}, h('tr', {}, ['Instance', 'Uses', 'State'].map((name) => h('th', { scope: 'col' }, name)))),
+      h('tbody', {}, instances.map((one) => h('tr', {},
+        h('td', { class: 'text' }, one.name),
+        h('td', {}, describeRevision(one.revision)),
+        h('td', { class: 'text' }, describeReport(one))))))),
+    total > instances.length && h('p', { class: 'hint' }, `${number(instances.length)} of ${number(total)}, beginning with those that need attention. zk config status lists all.`),
+  ];
+}
+
+function describeRevision(revision) {
+  if (revision === null) return 'no value';
+  if (revision.is_staged) return 'the staged value';
+  return revision.number === null ? 'an unnumbered value' : `revision ${revision.number}`;
+}
+
+function describeReport({ is_current: isCurrent, rejection }) {
+  if (!isCurrent) return 'has not seen the last change';
+  return rejection === null ? 'up to date' : `rejects the newest value: ${rejection}`;
 }
 
 function table(rows, total, name = 'Znodes') {

@@ -7,7 +7,8 @@ mod write;
 
 pub use list::{ChildFilter, List, ListWithData};
 pub use page::{
-    ChildEntry, PAGE_PREDECESSORS_MAX, Page, PageCursor, PageRequest, unchanged_child_digest,
+    ChildEntry, PAGE_PREDECESSORS_MAX, Page, PageCursor, PageFilter, PageRequest,
+    unchanged_child_digest,
 };
 pub use write::{Add, ExtendedOp, Take};
 

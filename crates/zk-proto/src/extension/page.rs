@@ -8,7 +8,8 @@ use bytes::Bytes;
 use super::{put_option, read_option, read_u32};
 use crate::{DecodeError, Reader, Record, Stat, Writer, Zxid};
 
-/// The number of siblings that a page contains before the child [`PageRequest::up_to`].
+/// The number of siblings that a page contains before the child [`PageRequest::up_to`]. A
+/// [`PageFilter`] keeps as many before the last child.
 pub const PAGE_PREDECESSORS_MAX: usize = 8;
 
 /// The request for one page. Layout: the fields in this order. Each `Option` is a bool, and the
@@ -35,6 +36,21 @@ pub struct PageRequest {
     /// The page leaves out each child that has both a higher czxid and a higher sequence number.
     /// The server compares the last ten bytes of the names. A shorter name counts as the lowest.
     pub up_to: Option<String>,
+    /// The children that the client does not need. `None` takes no bytes, not even the bool. A
+    /// server of release 0.1.0 ignores this field.
+    pub filter: Option<PageFilter>,
+}
+
+/// Leaves children out of a page by their names. Layout: string text, string except.
+///
+/// The page keeps the last child, its [`PAGE_PREDECESSORS_MAX`] predecessors, and the other
+/// children of their transactions. So a client finds a child whose create has no reply yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PageFilter {
+    /// The page leaves out the children whose names contain this text.
+    pub text: String,
+    /// The name of a child that the page keeps. The child need not exist.
+    pub except: String,
 }
 
 /// The position where the next page begins. Layout: long czxid, string name, string resumeAt.
@@ -95,6 +111,10 @@ impl Record for PageRequest {
             changed_since: read_option(reader, |reader| reader.i64().map(Zxid))?,
             includes_parents: reader.bool()?,
             up_to: read_option(reader, |reader| reader.string())?,
+            filter: match reader.remaining() {
+                0 => None,
+                _ => read_option(reader, PageFilter::decode)?,
+            },
         })
     }
 
@@ -107,6 +127,24 @@ impl Record for PageRequest {
         put_option(out, self.changed_since, |out, since| out.put_long(since.0));
         out.put_bool(self.includes_parents);
         put_option(out, self.up_to.as_ref(), |out, name| out.put_string(name));
+        if let Some(filter) = &self.filter {
+            out.put_bool(true);
+            filter.encode(out);
+        }
+    }
+}
+
+impl Record for PageFilter {
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
+            text: reader.string()?,
+            except: reader.string()?,
+        })
+    }
+
+    fn encode(&self, out: &mut impl Writer) {
+        out.put_string(&self.text);
+        out.put_string(&self.except);
     }
 }
 

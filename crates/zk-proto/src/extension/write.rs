@@ -45,8 +45,8 @@ pub enum ExtendedOp {
 
 /// Adds to a big-endian number in a znode. Empty data is zero. The reply is the new data.
 ///
-/// It fails with BADARGUMENTS for data of another length, for a sum above `sum_max`, and for a
-/// container, which could be deleted with its value.
+/// It fails with BADARGUMENTS for data of another length, for a sum that does not fit or is above
+/// `sum_max`, and for a container, which could be deleted with its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Add {
     /// The znode.
@@ -55,7 +55,7 @@ pub struct Add {
     pub delta: i64,
     /// Whether the data has 4 bytes instead of 8.
     pub is_32_bit: bool,
-    /// The highest allowed sum. Without it, the sum wraps around.
+    /// The highest allowed sum.
     pub sum_max: Option<i64>,
     /// A znode that gets a copy of the reply, as for [`Take::receipt`].
     pub receipt: Option<String>,
@@ -213,9 +213,7 @@ impl Add {
         let bytes = exact.to_be_bytes();
         let sum = bytes.get(if self.is_32_bit { 12.. } else { 8.. })?;
         let is_exact = self.parse(sum).map(i128::from) == Some(exact);
-        let is_allowed = self
-            .sum_max
-            .is_none_or(|max| is_exact && exact <= max.into());
+        let is_allowed = is_exact && self.sum_max.is_none_or(|max| exact <= max.into());
         is_allowed.then(|| Bytes::copy_from_slice(sum))
     }
 }
@@ -232,5 +230,25 @@ impl Take {
             let has_length = number.len() == 10 || digits.len() == 10;
             has_length && digits.bytes().all(|byte| byte.is_ascii_digit())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sum_never_wraps_around() {
+        let add = |delta, is_32_bit| Add {
+            path: "/n".into(),
+            delta,
+            is_32_bit,
+            sum_max: None,
+            receipt: None,
+        };
+        assert_eq!(add(1, true).apply(&i32::MAX.to_be_bytes()), None);
+        assert_eq!(add(-1, false).apply(&i64::MIN.to_be_bytes()), None);
+        let sum = add(i32::MIN.into(), true).apply(&[]).unwrap();
+        assert_eq!(sum, &i32::MIN.to_be_bytes()[..]);
     }
 }

@@ -19,6 +19,16 @@ impl DigestAlgorithm {
         let user = text.split(':').next().unwrap_or_default();
         format!("{user}:{}", hash(self, text.as_bytes()))
     }
+
+    /// Whether some login can prove `user:hash` with one of the algorithms.
+    #[must_use]
+    pub fn is_possible_identity(identity: &str) -> bool {
+        const HASH_BYTES: [usize; 5] = [20, 28, 32, 48, 64];
+        let hash = identity
+            .split_once(':')
+            .map(|(_, hash)| STANDARD.decode(hash));
+        matches!(hash, Some(Ok(hash)) if HASH_BYTES.contains(&hash.len()))
+    }
 }
 
 fn hash(algorithm: DigestAlgorithm, text: &[u8]) -> String {

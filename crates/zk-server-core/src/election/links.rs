@@ -92,9 +92,11 @@ pub struct LinksConfig {
     /// A link younger than this stays open when its peer calls, because the peer probably called
     /// before it knew the link.
     pub dial_timeout: Duration,
-    /// How long a peer with a larger id may take to dial back before it counts as unreachable.
+    /// How long a peer with a larger id may take to dial back before it counts as unreachable. The
+    /// measured time for a call and its answer is added.
     pub call_back_timeout: Duration,
-    /// A link that ends before this age is dialled again only after a wait.
+    /// A link that ends before this age is dialled again only after a wait. The measured time for a
+    /// call and its answer is added, because a refused handshake can take that long.
     pub link_lifetime_min: Duration,
     /// The largest number of non-voters. Beyond it, a further non-voter takes the slot of the one
     /// with the oldest link.

@@ -88,7 +88,8 @@ use vote::Ballot;
 pub use vote::Vote;
 
 /// How long the first round of an election may be without a quorum. The time doubles with each
-/// round that ends so, up to [`ElectionConfig::resend_max`].
+/// round that ends so, up to [`ElectionConfig::resend_max`]. The first round covers the votes of
+/// distant voters whose syncs take 1 s.
 const ROUND_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
 /// Settings of an [`Election`].
@@ -102,7 +103,8 @@ pub struct ElectionConfig {
     /// How long a peer that was never linked may take to start. After this time since the first
     /// failed connection attempt, the peer counts as unreachable.
     pub start_grace: Duration,
-    /// How long an empty candidate waits for a voter that refuses connections.
+    /// How long an empty candidate waits for a voter that refuses connections. The election then
+    /// ends without that voter.
     pub empty_candidate_wait: Duration,
     /// How long this server waits before it first repeats its vote
     /// (`fastleader.minNotificationInterval`). The wait doubles with each repetition. A vote that
@@ -112,7 +114,7 @@ pub struct ElectionConfig {
     pub resend_max: Duration,
     /// How long this server does not vote for a leader that it could not follow. The other servers
     /// notice the same failure at about the same time. They must agree on another leader within
-    /// this time.
+    /// this time. Otherwise the old leader can win if it answers again.
     pub exclusion_time: Duration,
 }
 

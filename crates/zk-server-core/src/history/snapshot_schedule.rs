@@ -9,20 +9,26 @@
 //! transactions too. Each operation of a multi counts as a transaction, because a restart needs as
 //! long for it.
 //!
+//! Two limits bring a snapshot forward. One is for the length of the log. The other one is for the
+//! *obsolete* bytes, which a snapshot would free on a small disk. A tree that only grows has none.
+//!
 //! With a large tree, a voter also waits for its [slot](super::voter_rank).
 
 use bytes::Bytes;
 use zk_proto::{OpCode, Reader, Record, Txn, TxnHeader};
 
 use super::voter_rank::VoterRank;
+use crate::CoreConfig;
 use crate::util::random::SplitMix64;
-use crate::{CoreConfig, SnapshotLogLimit};
 
 /// For snapshots up to this length, only the number of transactions counts.
 const SMALL_SNAPSHOT_BYTES: u64 = 1 << 20;
 /// In a larger tree, this many znodes delay a snapshot by one more transaction. A snapshot costs
 /// more for each znode than for its bytes, so the length of the log alone is a poor measure.
 const ZNODES_PER_TXN: u64 = 2;
+/// After a skipped snapshot, the obsolete bytes stay above their limit. The next attempt follows
+/// when the log has grown by one part in this many of that limit.
+const RETRY_DIVISOR: u64 = 8;
 
 /// The size of the files that a restart would read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -57,14 +63,19 @@ pub(crate) struct TreeSize {
 /// slots do not all write snapshots at the same time.
 #[derive(Debug)]
 pub(crate) struct SnapshotSchedule {
-    /// Half of this number to all of it must be in the log before a snapshot is due, unless the log
-    /// reaches `log_limit`.
+    /// Half of this number to all of it must be in the log before a snapshot is due, unless one of
+    /// the two limits is reached.
     txns_min: u64,
-    log_limit: SnapshotLogLimit,
+    log_bytes_max: Option<u64>,
+    obsolete_bytes_max: Option<u64>,
     random: SplitMix64,
+    /// The log counts from the last attempt at a snapshot.
     recovery_size: RecoverySize,
+    /// The tree in the last snapshot, and the log from there to the last attempt.
+    earlier_bytes: u64,
+    /// The size of the tree in the snapshot that is being written.
+    writing_tree_bytes: Option<u64>,
     thresholds: SnapshotThresholds,
-    is_writing: bool,
     /// The time at which the next snapshot began to wait for its slot.
     waiting_since_ms: Option<u64>,
     /// `None` unless this server is one of several voters.
@@ -77,18 +88,54 @@ struct SnapshotThresholds {
     txns: u64,
     /// The length at which the log is longer than the last snapshot.
     log_bytes_min: u64,
-    log_bytes_max: Option<u64>,
+    log_bytes: Option<ByteLimit>,
+    obsolete_bytes: Option<ByteLimit>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct ByteLimit {
+    max: u64,
+    /// Between half of `max` and `max`.
+    random: u64,
+}
+
+/// How near a number of bytes is to its [`ByteLimit`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    Low,
+    /// A voter takes its next slot.
+    DueInSlot,
+    /// A server without slots begins a snapshot.
+    Due,
+    /// A voter stops waiting for its slot.
+    Overdue,
+}
+
+impl ByteLimit {
+    const fn urgency(self, bytes: u64) -> Urgency {
+        if bytes <= self.max / 2 {
+            Urgency::Low
+        } else if bytes <= self.random {
+            Urgency::DueInSlot
+        } else if bytes <= self.random.midpoint(self.max) {
+            Urgency::Due
+        } else {
+            Urgency::Overdue
+        }
+    }
 }
 
 impl SnapshotSchedule {
     pub(crate) fn new(config: &CoreConfig, recovery_size: RecoverySize) -> Self {
         let mut snapshots = Self {
             txns_min: config.snapshot_txns.max(2).into(),
-            log_limit: config.snapshot_log_limit,
+            log_bytes_max: config.snapshot_log_bytes_max,
+            obsolete_bytes_max: config.snapshot_obsolete_bytes_max,
             random: SplitMix64::new(config.seed),
             recovery_size,
+            earlier_bytes: recovery_size.snapshot_bytes,
+            writing_tree_bytes: None,
             thresholds: SnapshotThresholds::default(),
-            is_writing: false,
             waiting_since_ms: None,
             rank: None,
         };
@@ -106,12 +153,14 @@ impl SnapshotSchedule {
         self.thresholds = SnapshotThresholds {
             txns: self.random_threshold(self.txns_min),
             log_bytes_min,
-            log_bytes_max: self.log_bytes_limit().map(|max| self.random_threshold(max)),
+            log_bytes: self.log_bytes_max.map(|max| self.random_limit(max)),
+            obsolete_bytes: self.obsolete_bytes_max.map(|max| self.random_limit(max)),
         };
     }
 
-    fn log_bytes_limit(&self) -> Option<u64> {
-        self.log_limit.bytes(self.recovery_size.snapshot_bytes)
+    fn random_limit(&mut self, max: u64) -> ByteLimit {
+        let random = self.random_threshold(max);
+        ByteLimit { max, random }
     }
 
     /// A random number between half of `max` and `max`.
@@ -126,26 +175,38 @@ impl SnapshotSchedule {
 
     /// Whether to begin a snapshot after a transaction with this time.
     pub(crate) fn check_due(&mut self, tree: TreeSize, time_ms: u64) -> bool {
-        if self.is_writing {
+        if self.writing_tree_bytes.is_some() {
             return false;
         }
         let is_outgrown = self.is_outgrown(tree.znodes);
-        let exceeds = |limit: u64| self.recovery_size.log_bytes > limit;
         let next_bytes = tree.snapshot_bytes;
+        let urgency = self.urgency(next_bytes);
         match self.rank {
             Some(rank) if next_bytes > SMALL_SNAPSHOT_BYTES => {
-                // The voter waits for its slot from half of the maximum on. It stops waiting in the
-                // last quarter.
-                let limits = self.log_bytes_limit().zip(self.thresholds.log_bytes_max);
-                let is_long = limits.is_some_and(|(max, _)| exceeds(max / 2));
-                let is_urgent = limits.is_some_and(|(max, random)| exceeds(random.midpoint(max)));
-                let is_waiting = is_outgrown || is_long;
+                let is_waiting = is_outgrown || urgency >= Urgency::DueInSlot;
                 let since_ms = self.waiting_since_ms.unwrap_or(time_ms);
                 self.waiting_since_ms = is_waiting.then_some(since_ms);
                 let waited_ms = time_ms.abs_diff(since_ms);
-                is_urgent || (is_waiting && rank.may_begin(next_bytes, time_ms, waited_ms))
+                urgency == Urgency::Overdue
+                    || (is_waiting && rank.may_begin(next_bytes, time_ms, waited_ms))
             }
-            _ => is_outgrown || self.thresholds.log_bytes_max.is_some_and(exceeds),
+            _ => is_outgrown || urgency >= Urgency::Due,
+        }
+    }
+
+    /// The urgency by the nearer of the two limits.
+    fn urgency(&self, tree_bytes: u64) -> Urgency {
+        let log_bytes = self.recovery_size.log_bytes;
+        let of_log = match self.thresholds.log_bytes {
+            Some(limit) => limit.urgency(log_bytes),
+            None => Urgency::Low,
+        };
+        match self.thresholds.obsolete_bytes {
+            Some(limit) if log_bytes > limit.max / RETRY_DIVISOR => {
+                let obsolete_bytes = (self.earlier_bytes + log_bytes).saturating_sub(tree_bytes);
+                of_log.max(limit.urgency(obsolete_bytes))
+            }
+            Some(_) | None => of_log,
         }
     }
 
@@ -163,26 +224,35 @@ impl SnapshotSchedule {
         log_txns > txns_min && log_bytes >= self.thresholds.log_bytes_min
     }
 
-    /// Begins a snapshot. Returns `false` if the last one is still being written.
-    pub(crate) fn begin_snapshot(&mut self) -> bool {
-        if self.is_writing {
+    /// Begins a snapshot of a tree of this size. Returns `false` if the last one is still being
+    /// written.
+    pub(crate) fn begin_snapshot(&mut self, tree_bytes: u64) -> bool {
+        if self.writing_tree_bytes.is_some() {
             return false;
         }
-        self.is_writing = true;
+        self.writing_tree_bytes = Some(tree_bytes);
         self.waiting_since_ms = None;
+        self.earlier_bytes += self.recovery_size.log_bytes;
         (self.recovery_size.log_txns, self.recovery_size.log_bytes) = (0, 0);
         true
     }
 
     pub(crate) fn on_written(&mut self, bytes: u64) {
-        self.is_writing = false;
+        // The file also has sessions and ACLs, which must not count as obsolete.
+        self.earlier_bytes = self.writing_tree_bytes.take().unwrap_or(bytes);
         self.recovery_size.snapshot_bytes = bytes;
         self.choose_thresholds();
+    }
+
+    /// The snapshot did not fit on the disk.
+    pub(crate) fn on_skipped(&mut self) {
+        self.writing_tree_bytes = None;
     }
 
     /// The history on disk was replaced.
     pub(crate) fn on_reloaded(&mut self, on_disk: RecoverySize) {
         self.recovery_size = on_disk;
+        self.earlier_bytes = on_disk.snapshot_bytes;
         self.choose_thresholds();
     }
 }
@@ -248,7 +318,7 @@ mod tests {
                 }
                 schedule.recovery_size.log_txns += txns_per_step;
                 schedule.recovery_size.log_bytes += txns_per_step * 500;
-                if schedule.check_due(LARGE_TREE, time_ms) && schedule.begin_snapshot() {
+                if schedule.check_due(LARGE_TREE, time_ms) && schedule.begin_snapshot(0) {
                     snapshots.push((time_ms, position));
                     schedule.on_written(LARGE_SNAPSHOT_BYTES);
                 }
@@ -263,7 +333,7 @@ mod tests {
         // In the second case, the limit on the log's length causes the snapshots.
         for bytes_max in [None, Some(1_400_000_000)] {
             let config = CoreConfig {
-                snapshot_log_limit: SnapshotLogLimit::Configured(bytes_max),
+                snapshot_log_bytes_max: bytes_max,
                 ..CoreConfig::default()
             };
             for voters in [2, 3, 5] {
@@ -332,7 +402,7 @@ mod tests {
         let config = CoreConfig {
             seed,
             snapshot_txns: 100,
-            snapshot_log_limit: SnapshotLogLimit::Configured(Some(100_000_000)),
+            snapshot_log_bytes_max: Some(100_000_000),
             ..CoreConfig::default()
         };
         let on_disk = RecoverySize {
@@ -369,7 +439,7 @@ mod tests {
             let mut snapshots = new_schedule(seed, 2_000_000);
             let txns = txns_until_due(&mut snapshots, 1_000);
             assert!((2_000..=3_000).contains(&txns), "seed {seed}: {txns}");
-            assert!(snapshots.begin_snapshot());
+            assert!(snapshots.begin_snapshot(0));
             snapshots.on_written(3_000_000);
             let txns = txns_until_due(&mut snapshots, 1_000);
             assert!((3_000..=4_500).contains(&txns), "seed {seed}: {txns}");
@@ -396,20 +466,72 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_derived_limit_is_at_least_the_last_snapshot_and_at_most_the_default() {
-        const MIB: u64 = 1 << 20;
+    const MIB: u64 = 1 << 20;
+
+    /// A schedule that allows 40 MiB of obsolete data, after a snapshot of `tree_mib`.
+    fn schedule_of_small_disk(tree_mib: u64) -> SnapshotSchedule {
         let config = CoreConfig {
-            snapshot_log_limit: SnapshotLogLimit::Derived(40 * MIB),
+            snapshot_obsolete_bytes_max: Some(40 * MIB),
             ..CoreConfig::default()
         };
-        let mut snapshots = SnapshotSchedule::new(&config, RecoverySize::default());
-        for (snapshot_mib, limit_mib) in [(5, 40), (200, 200), (9_000, 4_096), (5, 40)] {
-            assert!(snapshots.begin_snapshot());
-            snapshots.on_written(snapshot_mib * MIB);
-            let log_mib = txns_until_due(&mut snapshots, 1 << 20);
-            assert!((limit_mib / 2..=limit_mib).contains(&log_mib), "{log_mib}");
+        let on_disk = RecoverySize {
+            snapshot_bytes: tree_mib * MIB,
+            ..RecoverySize::default()
+        };
+        SnapshotSchedule::new(&config, on_disk)
+    }
+
+    /// Logs up to 1,000 MiB. `tree_mib` gives the size of the tree after each of them.
+    fn log_mib_until_due(
+        snapshots: &mut SnapshotSchedule,
+        tree_mib: impl Fn(u64) -> u64,
+    ) -> Option<u64> {
+        let record = record_of(1 << 20);
+        (1..=1_000).find(|&log_mib| {
+            snapshots.on_append(&record);
+            let tree = TreeSize {
+                znodes: 1,
+                snapshot_bytes: tree_mib(log_mib) * MIB,
+            };
+            snapshots.check_due(tree, 0)
+        })
+    }
+
+    #[test]
+    fn on_a_small_disk_a_snapshot_comes_early_only_if_it_frees_space() {
+        let until_due = |tree_mib: fn(u64) -> u64| {
+            log_mib_until_due(&mut schedule_of_small_disk(100), tree_mib)
+        };
+        let growing = until_due(|log_mib| 100 + log_mib);
+        assert_eq!(growing, None);
+        let rewritten = until_due(|_| 100).unwrap();
+        assert!((21..=40).contains(&rewritten), "{rewritten}");
+        let half_rewritten = until_due(|log_mib| 100 + log_mib / 2).unwrap();
+        assert!((41..=80).contains(&half_rewritten), "{half_rewritten}");
+        let deleted = until_due(|_| 0);
+        assert_eq!(deleted, Some(6));
+    }
+
+    #[test]
+    fn the_sessions_and_acls_in_a_snapshot_are_not_obsolete() {
+        let mut snapshots = schedule_of_small_disk(0);
+        assert!(snapshots.begin_snapshot(10 * MIB));
+        snapshots.on_written(90 * MIB);
+        assert_eq!(log_mib_until_due(&mut snapshots, |mib| 10 + mib), None);
+    }
+
+    #[test]
+    fn a_skipped_snapshot_is_tried_again_after_a_part_of_the_limit() {
+        let mut snapshots = schedule_of_small_disk(100);
+        log_mib_until_due(&mut snapshots, |_| 100).unwrap();
+        for _ in 0..3 {
+            assert!(snapshots.begin_snapshot(100 * MIB));
+            snapshots.on_skipped();
+            assert_eq!(log_mib_until_due(&mut snapshots, |_| 100), Some(6));
         }
+        assert!(snapshots.begin_snapshot(100 * MIB));
+        snapshots.on_written(100 * MIB);
+        assert!(log_mib_until_due(&mut snapshots, |_| 100) > Some(20));
     }
 
     #[test]
@@ -433,11 +555,11 @@ mod tests {
     #[test]
     fn only_one_snapshot_is_written_at_a_time() {
         let mut snapshots = new_schedule(1, 0);
-        assert!(snapshots.begin_snapshot());
+        assert!(snapshots.begin_snapshot(0));
         for _ in 0..200 {
             snapshots.on_append(&record_of(1));
         }
-        assert!(!check_due_with(&mut snapshots, 0) && !snapshots.begin_snapshot());
+        assert!(!check_due_with(&mut snapshots, 0) && !snapshots.begin_snapshot(0));
         snapshots.on_written(1);
         assert!(check_due_with(&mut snapshots, 0));
     }

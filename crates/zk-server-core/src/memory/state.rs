@@ -65,6 +65,17 @@ impl MemoryState {
         self.watch_bytes = watch_bytes;
     }
 
+    /// Buffers whose capacity is fixed at the start keep it.
+    pub(crate) fn resize(&mut self, memory_bytes: usize) {
+        let plan = MemoryPlan {
+            memory_bytes,
+            ..*self.shares.plan()
+        };
+        // The next call of `update_shares` adds the usage.
+        self.shares = plan.shares(0);
+        self.lowered_tree_bytes = u64::MAX;
+    }
+
     /// `history_bytes` is the memory of the recent transactions and of the tail.
     pub(crate) fn on_sample(
         &mut self,

@@ -232,7 +232,8 @@ impl Replica {
     }
 
     pub(crate) fn begin_snapshot(&mut self) -> bool {
-        if !self.has_consistent_tree() || !self.snapshot_schedule.begin_snapshot() {
+        let tree_bytes = self.tree.snapshot_bytes();
+        if !self.has_consistent_tree() || !self.snapshot_schedule.begin_snapshot(tree_bytes) {
             return false;
         }
         let view = self.begin_view(SnapshotPurpose::Local);
@@ -242,6 +243,10 @@ impl Replica {
 
     pub(crate) fn on_snapshot_written(&mut self, bytes: u64) {
         self.snapshot_schedule.on_written(bytes);
+    }
+
+    pub(crate) fn on_snapshot_skipped(&mut self) {
+        self.snapshot_schedule.on_skipped();
     }
 
     /// Whether the tree is the state after one transaction: no placeholder, and no half of a

@@ -29,6 +29,8 @@ pub(super) struct PageRead {
     last: ChildCursor,
     /// The position of the child [`PageRequest::up_to`].
     up_to: Option<QueuePosition>,
+    /// [`PageRequest::filter`] keeps the children from this czxid on.
+    unfiltered_from: Zxid,
     page: Page,
     bytes: usize,
     steps: usize,
@@ -59,17 +61,19 @@ impl PageRead {
         });
         let up_to = request.up_to.as_ref();
         let up_to = up_to.and_then(|name| parent.child(name).or_else(|| parent.last_child()));
-        let predecessors = successors(up_to, NodeRef::previous_sibling);
-        let earliest = predecessors.take(1 + PAGE_PREDECESSORS_MAX).last();
+        let earliest = earliest_predecessor(up_to);
         let has_earlier_children = earliest.is_some_and(|child| child.previous_sibling().is_some());
         let starts = resumed.into_iter().chain(earliest);
         let start = starts.max_by_key(NodeRef::order_key);
+        let last_child = request.filter.as_ref().and_then(|_| parent.last_child());
+        let unfiltered = earliest_predecessor(last_child);
         Ok(Self {
             request,
             view: None,
             next: start.map_or_else(|| parent.child_cursor(), |child| child.cursor()),
             last: ChildCursor::END,
             up_to: up_to.map(|child| QueuePosition::new(child.order_key())),
+            unfiltered_from: unfiltered.map_or(Zxid(0), |child| child.order_key().0),
             page: Page {
                 stat: parent.stat(),
                 has_earlier_children,
@@ -105,7 +109,7 @@ impl PageRead {
         if self.steps > SEARCH_STEPS_MAX {
             return Some(self.finish_with_cursor(nodes));
         }
-        if !self.is_covered(&child) && !self.is_behind_up_to(&child) {
+        if !self.is_covered(&child) && !self.is_behind_up_to(&child) && !self.is_filtered(&child) {
             match self.to_entry(reader, &child) {
                 Ok(entry) if self.has_room_for(&entry) => self.add(entry),
                 Ok(_) => return Some(self.finish_with_cursor(nodes)),
@@ -133,6 +137,14 @@ impl PageRead {
         self.up_to.as_ref().is_some_and(|up_to| {
             let position = QueuePosition::new(child.order_key());
             position.czxid > up_to.czxid && position.sequence > up_to.sequence
+        })
+    }
+
+    /// Whether [`PageRequest::filter`] leaves out a child.
+    fn is_filtered(&self, child: &ViewedNode<'_>) -> bool {
+        self.request.filter.as_ref().is_some_and(|filter| {
+            let ((czxid, _), name) = (child.order_key(), child.name());
+            czxid < self.unfiltered_from && name != filter.except && name.contains(&*filter.text)
         })
     }
 
@@ -183,4 +195,10 @@ impl PageRead {
         self.page.next = Some(next);
         core::mem::take(&mut self.page)
     }
+}
+
+/// Returns the sibling that is [`PAGE_PREDECESSORS_MAX`] places before a child, or the first one.
+fn earliest_predecessor(child: Option<NodeRef<'_>>) -> Option<NodeRef<'_>> {
+    let predecessors = successors(child, NodeRef::previous_sibling);
+    predecessors.take(1 + PAGE_PREDECESSORS_MAX).last()
 }

@@ -2,10 +2,11 @@
 //! requests wait behind the session's writes.
 
 use alloc::boxed::Box;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
-use zk_proto::{ErrorCode, OpCode, ReadOp, Request, Response, SessionId, Xid, Zxid};
+use zk_proto::quota::ENFORCEMENT_PATH;
+use zk_proto::{ErrorCode, OpCode, ReadOp, Request, Response, SessionId, Stat, Xid, Zxid};
 
 use super::Replica;
 use super::long_read::LongRead;
@@ -317,11 +318,25 @@ impl Replica {
         {
             return Ok(ReadAnswer::Complete(response));
         }
+        if matches!(request, Request::GetData { path, .. } if path.as_str() == ENFORCEMENT_PATH) {
+            return Ok(ReadAnswer::Complete(self.read_quota_enforcement()));
+        }
         let result = self.tree_reader(slot).read(request);
         if let Some((path, watch_list)) = watch_to_set(request, &result) {
             self.add_standard_watch(slot, path, watch_list)?;
         }
         result
+    }
+
+    /// Tools read this before they set a hard quota. Unlike `conf`, it needs no whitelist.
+    #[cold]
+    fn read_quota_enforcement(&self) -> Response {
+        let text = self.config.enforce_quota.to_string();
+        let stat = Stat {
+            data_length: i32::try_from(text.len()).expect("the text is one word"),
+            ..Stat::default()
+        };
+        Response::Data(Some(text.into()), stat)
     }
 }
 

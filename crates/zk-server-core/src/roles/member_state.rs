@@ -25,7 +25,8 @@ use crate::{
     Effect, EpochUpdate, InputTime, LearnerDropReason, LeaveReason, QuorumEffect, QuorumWarning,
 };
 
-/// How long a write to a slow disk may take.
+/// How long a write to a slow disk may take. With syncs of 1 s and round trips of 300 ms, a learner
+/// waits about 6 s for its leader. A shorter limit would cause an election.
 const ANSWER_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
 /// A shorter timeout would keep the servers busy with heartbeats.
@@ -306,6 +307,14 @@ impl MemberState {
     fn member_ids(&self) -> impl Iterator<Item = ServerId> {
         let memberships = self.membership.known().all();
         memberships.flat_map(|config| config.servers().keys().copied())
+    }
+
+    /// The UPTODATE for a learner. A ping comes first if all members are ours, because the learner
+    /// must know that for the passwords of its first sessions (ADR 1).
+    pub(crate) fn encode_up_to_date(&self, zxid: Zxid) -> Bytes {
+        let ping = self.has_only_our_members().then(|| self.encode_ping(zxid));
+        let packets = [ping.unwrap_or_default(), FromLeader::UpToDate.to_bytes()];
+        packets.concat().into()
     }
 
     /// A ping for learners.

@@ -1,12 +1,12 @@
-//! Queries for the admin commands that copy or replace the whole tree.
+//! Queries for the admin commands that copy or replace the whole tree, and for the console.
 
 use core::net::IpAddr;
 
-use zk_proto::{Acl, Auth, Id, Perms};
+use zk_proto::{Acl, Auth, Id, Perms, SessionId};
 
 use super::Core;
 use crate::auth::Identities;
-use crate::tree::SharedAcl;
+use crate::tree::{NodeRef, SharedAcl};
 use crate::{ConnId, SnapshotView};
 
 /// One check reads at most this many ACL entries. In a tree with more, only the super user counts
@@ -50,6 +50,26 @@ impl Core {
         let who = &conns.get(conns.slot_of(conn)?).identities;
         let is_served = self.replica.policy.has_required_auth(who);
         is_served.then(|| self.tree_permissions_of(who))
+    }
+
+    /// Returns the check whether the client of a session may read a znode of [`tree`](Self::tree).
+    /// Returns `None` if the server would not answer a read of that client now.
+    #[must_use]
+    pub fn read_permission_check(
+        &self,
+        session: SessionId,
+    ) -> Option<impl Fn(NodeRef<'_>) -> bool> {
+        let replica = &self.replica;
+        let conn = replica
+            .sessions
+            .get(replica.sessions.slot_of(session)?)
+            .conn?;
+        let who = &replica.conns.get(conn).identities;
+        let is_served = self.is_serving()
+            && replica.has_consistent_tree()
+            && replica.policy.has_required_auth(who);
+        let may_read = |node: NodeRef<'_>| replica.policy.authorize(who, node.acl(), Perms::READ);
+        is_served.then_some(may_read)
     }
 
     fn tree_permissions_of(&self, who: &Identities) -> TreePermissions {

@@ -132,6 +132,16 @@ impl Core {
         replica
             .memory
             .on_sample(sample, &replica.tree, history_bytes, now.monotonic);
+        self.update_tree_limit();
+    }
+
+    pub(super) fn on_memory_resized(&mut self, bytes: usize) {
+        self.replica.memory.resize(bytes);
+        self.update_tree_limit();
+    }
+
+    fn update_tree_limit(&mut self) {
+        let replica = &mut self.replica;
         match &self.mode {
             CoreMode::Standalone(_) => replica.memory.limit_tree_alone(&replica.tree),
             CoreMode::Member(member) => member.update_tree_limit(replica),

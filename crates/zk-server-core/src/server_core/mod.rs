@@ -124,6 +124,7 @@ impl Core {
             }
             Input::AuditLogBehind(is_behind) => self.is_audit_log_behind = is_behind,
             Input::MemorySampled(sample) => self.on_memory_sampled(now, sample),
+            Input::MemoryResized(bytes) => self.on_memory_resized(bytes),
             Input::SnapshotProgress { view, progress } => {
                 replica.memory.on_snapshot_progress(view, progress);
             }
@@ -173,6 +174,7 @@ impl Core {
             | Input::Written(_)
             | Input::AuditLogBehind(_)
             | Input::MemorySampled(_)
+            | Input::MemoryResized(_)
             | Input::SnapshotProgress { .. }
             | Input::HostsResolved(_)
             | Input::Heartbeat { .. } => {
@@ -206,6 +208,7 @@ impl Core {
                 }
             }
             Input::SnapshotWritten { bytes, .. } => self.replica.on_snapshot_written(bytes),
+            Input::SnapshotSkipped { .. } => self.replica.on_snapshot_skipped(),
             Input::Tick => {
                 self.replica.expire_local_sessions(now);
                 match &mut self.mode {

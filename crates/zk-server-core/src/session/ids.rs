@@ -1,9 +1,9 @@
 //! The ids of sessions that begin on this server.
 //!
-//! Apache's servers compute the password of a session from its id, and by default this server does
-//! the same ([`SessionPasswords`](crate::SessionPasswords)). A client that could guess the id of
-//! another session could therefore end it. So this server draws random ids, where Apache's server
-//! counts up.
+//! Apache's servers compute the password of a session from its id, and in an ensemble with them
+//! this server does the same ([`SessionPasswords`](crate::SessionPasswords)). A client that could
+//! guess the id of another session could therefore end it. So this server draws random ids, where
+//! Apache's server counts up.
 
 use core::hash::Hasher as _;
 

@@ -27,24 +27,19 @@ pub struct SessionPasswords(PasswordKind);
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum PasswordKind {
     #[default]
-    Apache,
     Random,
     ApacheForAll,
     Keyed([u8; 32]),
 }
 
 impl SessionPasswords {
-    /// New sessions get the passwords of Apache's servers. They have no secret, so anybody who
-    /// knows the id of a session can take it over or end it. Clients can see ids as the owners of
-    /// ephemerals.
-    pub const APACHE: Self = Self(PasswordKind::Apache);
-
-    /// New sessions get random passwords while no member is Apache's server, which would refuse
-    /// them. Otherwise this is like [`APACHE`](Self::APACHE).
+    /// The default. New sessions get random passwords if each member is known to be this server.
+    /// Otherwise they get Apache's, because Apache's server would refuse a random one.
     pub const RANDOM: Self = Self(PasswordKind::Random);
 
-    /// Like [`APACHE`](Self::APACHE), but a session with a random password also gets Apache's when
-    /// its client reconnects.
+    /// All sessions get the passwords of Apache's servers, a session with a random one when its
+    /// client reconnects. They have no secret, so anybody who knows the id of a session can take
+    /// it over or end it. Clients can see ids as the owners of ephemerals.
     pub const APACHE_FOR_ALL: Self = Self(PasswordKind::ApacheForAll);
 
     /// Passwords that depend on a secret, which all members must share. Apache's servers refuse
@@ -76,7 +71,7 @@ impl SessionPasswords {
         let given = <[u8; PASSWORD_BYTES]>::try_from(given).ok()?;
         let is_hashed = session.0.cast_unsigned() & HASHED_ID_MARK == HASHED_ID_MARK;
         let is_preimage = is_hashed && hashed_id(session.0.to_be_bytes()[0], &given) == session;
-        if is_hashed && matches!(self.0, PasswordKind::Apache | PasswordKind::Random) {
+        if is_hashed && self.0 == PasswordKind::Random {
             return is_preimage.then_some(given);
         }
         // One comparison of integers takes the same time for every password.
@@ -99,7 +94,6 @@ pub(super) fn hashed_id(server_id: u8, password: &[u8; PASSWORD_BYTES]) -> Sessi
 impl fmt::Debug for SessionPasswords {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0 {
-            PasswordKind::Apache => "SessionPasswords(Apache)",
             PasswordKind::Random => "SessionPasswords(random)",
             PasswordKind::ApacheForAll => "SessionPasswords(Apache for all)",
             PasswordKind::Keyed(_) => "SessionPasswords(secret)",
@@ -116,10 +110,9 @@ mod tests {
         let random = [7; PASSWORD_BYTES];
         let id = hashed_id(200, &random);
         let apache = session_password(id);
-        for passwords in [SessionPasswords::APACHE, SessionPasswords::RANDOM] {
-            assert_eq!(passwords.check(id, &random), Some(random));
-            assert_eq!(passwords.check(id, &apache), None);
-        }
+        let passwords = SessionPasswords::default();
+        assert_eq!(passwords.check(id, &random), Some(random));
+        assert_eq!(passwords.check(id, &apache), None);
         let back = SessionPasswords::APACHE_FOR_ALL;
         assert_eq!(back.check(id, &random), Some(apache));
         assert_eq!(back.check(id, &apache), Some(apache));
@@ -127,10 +120,18 @@ mod tests {
     }
 
     #[test]
+    fn a_session_that_began_with_apaches_password_keeps_it() {
+        let id = SessionId(0x0100_0000_0000_0001);
+        let (passwords, apache) = (SessionPasswords::default(), session_password(id));
+        assert_eq!(passwords.check(id, &apache), Some(apache));
+        assert_eq!(passwords.check(id, &[8; PASSWORD_BYTES]), None);
+    }
+
+    #[test]
     fn a_secret_changes_every_password() {
         let id = SessionId(0x0100_0000_0000_0001);
         let passwords = [
-            SessionPasswords::APACHE,
+            SessionPasswords::APACHE_FOR_ALL,
             SessionPasswords::with_secret(b"one"),
             SessionPasswords::with_secret(b"two"),
         ];

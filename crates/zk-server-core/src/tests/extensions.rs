@@ -268,6 +268,49 @@ fn a_page_up_to_a_child_has_older_children_and_lower_numbers() {
     assert_eq!(listed, (expected, false));
 }
 
+fn filtered_page(text: &str, except: &str) -> PageRequest {
+    let (text, except) = (text.into(), except.into());
+    PageRequest {
+        up_to: None,
+        filter: Some(zk_proto::PageFilter { text, except }),
+        ..page_up_to("")
+    }
+}
+
+#[test]
+fn a_filter_keeps_other_names_the_named_child_and_the_newest_children() {
+    let (mut harness, client) = harness_with_children(0);
+    let label = |number| if number == 3 { "write" } else { "read" };
+    let name = |number: usize| format!("x-{}-{number}", label(number));
+    for name in (0..30).map(name) {
+        harness.call_ok(&client, create_request(&format!("/d/{name}")));
+    }
+    let page = read_page(&mut harness, &client, &filtered_page("read", &name(7)));
+    assert_eq!((page.next, page.has_earlier_children), (None, false));
+    let names = Vec::from_iter(page.children.into_iter().map(|child| child.name));
+    let expected = [3, 7].into_iter().chain(21..30).map(name);
+    assert_eq!(names, Vec::from_iter(expected));
+}
+
+/// Release 0.1.0 sends no filter, and ignores the bytes behind the fields that it knows.
+#[test]
+fn a_filter_only_appends_bytes_to_the_request_for_a_page() {
+    use zk_proto::{Reader, Record};
+    let filtered = filtered_page("a", "b");
+    let plain = PageRequest {
+        filter: None,
+        ..filtered.clone()
+    };
+    let plain_bytes = b"\0\0\0\x02/d\0\xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\0";
+    let filter_bytes = b"\x01\0\0\0\x01a\0\0\0\x01b";
+    for (request, suffix) in [(plain, &[][..]), (filtered, filter_bytes)] {
+        let bytes = request.to_bytes();
+        assert_eq!(bytes, [plain_bytes, suffix].concat());
+        let decoded = PageRequest::decode(&mut Reader::new(&bytes));
+        assert_eq!(decoded.unwrap(), request);
+    }
+}
+
 #[test]
 #[ignore = "long: cargo xtask test slow"]
 fn a_page_up_to_a_child_has_a_cursor_if_too_many_children_follow() {

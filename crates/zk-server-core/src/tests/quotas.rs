@@ -6,12 +6,13 @@ use alloc::vec::Vec;
 use alloc::{format, vec};
 
 use proptest::prelude::*;
+use zk_proto::quota::ENFORCEMENT_PATH;
 use zk_proto::{Create, CreateMode, ErrorCode, MultiOp, MultiResult, OpCode, Request, Response};
 
 use super::standalone::{StandaloneClient, StandaloneHarness, configured_harness};
 use super::{
     create_ephemeral_request, create_op, create_request, create_with_data_request,
-    create_with_op_code, delete_op, delete_request, set_data_request,
+    create_with_op_code, delete_op, delete_request, get_data_request, set_data_request,
 };
 use crate::Effect;
 
@@ -295,5 +296,16 @@ proptest! {
         let logs = [&pipelined, &one_by_one].map(|harness| format!("{:?}", harness.log));
         prop_assert_eq!(&logs[0], &logs[1]);
         prop_assert!(pipelined.server.is_idle());
+    }
+}
+
+#[test]
+fn a_client_reads_whether_the_server_enforces_quotas() {
+    for (is_enforced, expected) in [(false, "false"), (true, "true")] {
+        let (mut harness, client) = harness_with_client(is_enforced);
+        // A znode at this path does not change the answer.
+        harness.call_ok(&client, create_with_data_request(ENFORCEMENT_PATH, "other"));
+        let response = harness.call_ok(&client, get_data_request(ENFORCEMENT_PATH, false));
+        assert!(matches!(response, Response::Data(Some(data), _) if data == expected));
     }
 }

@@ -45,7 +45,7 @@ fn a_session_is_accepted_when_it_is_on_disk() {
     let response = harness.connect_response(conn);
     assert_eq!(response.timeout_ms, 10_000);
     assert_eq!(response.session_id, harness.log[0].header.session);
-    assert_eq!(response.password, session_password(response.session_id)[..]);
+    assert_ne!(response.password, session_password(response.session_id)[..]);
     assert_eq!(response.read_only, Some(false));
     let first_byte = response.session_id.0 >> 56;
     assert_eq!(first_byte, 1, "the first byte is the server's id");
@@ -129,19 +129,21 @@ fn a_session_id_does_not_reveal_the_ids_of_other_sessions() {
 }
 
 #[test]
-fn with_a_secret_passwords_cannot_be_computed_from_session_ids() {
-    let (mut harness, client) = configured_harness(|config| {
-        config.session_passwords = SessionPasswords::with_secret(b"shared by the members")
-    });
-    harness.take_effects();
-    let conn = harness.send_handshake(ConnectRequest {
-        session_id: client.session,
-        password: session_password(client.session).to_vec().into(),
-        ..connect_request(10_000)
-    });
-    assert_session_refused(&mut harness, conn);
-    let back = harness.reconnect(&client);
-    harness.call_ok(&back, Request::Ping);
+fn passwords_cannot_be_computed_from_session_ids() {
+    let secret = SessionPasswords::with_secret(b"shared by the members");
+    for passwords in [CoreConfig::default().session_passwords, secret] {
+        let (mut harness, client) =
+            configured_harness(|config| config.session_passwords = passwords);
+        harness.take_effects();
+        let conn = harness.send_handshake(ConnectRequest {
+            session_id: client.session,
+            password: session_password(client.session).to_vec().into(),
+            ..connect_request(10_000)
+        });
+        assert_session_refused(&mut harness, conn);
+        let back = harness.reconnect(&client);
+        harness.call_ok(&back, Request::Ping);
+    }
 }
 
 #[test]

@@ -218,3 +218,15 @@ fn the_queue_to_a_slow_member_uses_the_memory_that_snapshots_do_not() {
     settle(&mut harness);
     assert!(!harness.server.has_room_for_packets(queued_bytes));
 }
+
+#[test]
+fn the_limit_of_the_tree_follows_the_memory_in_both_directions() {
+    let (mut harness, client) = harness_with_znodes(64 * SHORT_MEMORY_BYTES);
+    harness.handle_input(Input::MemoryResized(SHORT_MEMORY_BYTES / 4));
+    let refused = harness.call(&client, create_data("/more"));
+    assert_eq!(refused, Err(ErrorCode::QUOTA_EXCEEDED));
+    harness.call_ok(&client, delete_request("/0"));
+
+    harness.handle_input(Input::MemoryResized(64 * SHORT_MEMORY_BYTES));
+    harness.call_ok(&client, create_data("/more"));
+}

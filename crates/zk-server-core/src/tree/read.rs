@@ -276,6 +276,12 @@ impl<'a> NodeRef<'a> {
         node::siblings(self.tree.nodes.pages(), first).map(|(_, child)| child.name())
     }
 
+    /// The children, in the order of [`children`](Self::children).
+    pub fn child_nodes(&self) -> impl Iterator<Item = Self> + use<'a> {
+        let (tree, first) = (self.tree, self.record.extras().first_child);
+        node::siblings(tree.nodes.pages(), first).map(move |(id, _)| tree.node(id))
+    }
+
     /// The key by which siblings are ordered.
     pub(crate) fn order_key(&self) -> (Zxid, &'a [u8]) {
         (self.record.czxid, self.record.name_bytes())

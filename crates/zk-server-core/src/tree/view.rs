@@ -21,6 +21,7 @@ pub struct TreeView {
     zxid: Zxid,
     digest: u64,
     znode_bytes: usize,
+    snapshot_bytes: u64,
 }
 
 impl Tree {
@@ -36,6 +37,7 @@ impl Tree {
             zxid: self.last_zxid,
             digest: self.digest,
             znode_bytes: self.znode_bytes,
+            snapshot_bytes: self.snapshot_bytes(),
         }
     }
 
@@ -76,6 +78,12 @@ impl TreeView {
     #[must_use]
     pub const fn znode_bytes(&self) -> usize {
         self.znode_bytes
+    }
+
+    /// The approximate length of a snapshot of the nodes.
+    #[must_use]
+    pub const fn snapshot_bytes(&self) -> u64 {
+        self.snapshot_bytes
     }
 
     /// The ACLs in use with their numbers, in ascending order. The open ACL is not included. Nodes

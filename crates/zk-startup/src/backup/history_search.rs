@@ -7,7 +7,6 @@
 //!
 //! A gap has the transactions that the member missed before a leader sent its snapshot.
 
-use zk_proto::Zxid;
 use zk_storage::StoredHistory;
 
 use super::{BackupError, ReplayEnd};
@@ -18,34 +17,30 @@ use super::{BackupError, ReplayEnd};
 /// # Errors
 /// [`BackupError::EndInGap`], or [`BackupError::Io`].
 pub fn find_history(own: StoredHistory, end: ReplayEnd) -> Result<StoredHistory, BackupError> {
-    if end == ReplayEnd::EndOfLogs || last_zxid_until(&own, end)?.is_some() {
+    // Only a later committed transaction shows that none is missing before a time.
+    let (last, needed) = match end {
+        ReplayEnd::EndOfLogs => return Ok(own),
+        ReplayEnd::Zxid(zxid) => (zxid, zxid),
+        ReplayEnd::Between { last, next } => (last, next),
+    };
+    if own.has_snapshot_up_to(last)? {
         return Ok(own);
     }
-    let mut last_before_gap = None;
+    let mut gap_end = own.oldest_snapshot()?;
+    let mut gap_start = None;
     for history in own.replaced_copies()?.into_iter().rev() {
-        let (Some(zxid), Some(copy)) = (last_zxid_until(&history, end)?, history.as_copy()) else {
+        if !history.has_snapshot_up_to(last)? {
+            gap_end = history.oldest_snapshot()?.or(gap_end);
             continue;
-        };
-        let has_state = match end {
-            // Only a later committed transaction shows that none is missing before the time.
-            ReplayEnd::TimeMs(_) => zxid < copy.committed_zxid,
-            ReplayEnd::Zxid(_) | ReplayEnd::EndOfLogs => zxid <= copy.committed_zxid,
-        };
-        if has_state {
+        }
+        let committed_zxid = history.as_copy().map(|copy| copy.committed_zxid);
+        if committed_zxid >= Some(needed) {
             return Ok(history);
         }
-        last_before_gap = last_before_gap.max(Some(copy.committed_zxid));
+        gap_start = gap_start.max(committed_zxid);
     }
-    match last_before_gap {
-        Some(zxid) => Err(BackupError::EndInGap(zxid)),
+    match gap_start.zip(gap_end) {
+        Some((last, next)) => Err(BackupError::EndInGap { last, next }),
         None => Ok(own),
-    }
-}
-
-/// The zxid at which a replay of `history` would end. `None` if the history begins later.
-fn last_zxid_until(history: &StoredHistory, end: ReplayEnd) -> Result<Option<Zxid>, BackupError> {
-    match end.zxid_in(history)? {
-        Some(zxid) if history.has_snapshot_up_to(zxid)? => Ok(Some(zxid)),
-        Some(_) | None => Ok(None),
     }
 }

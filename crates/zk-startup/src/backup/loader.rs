@@ -2,23 +2,38 @@
 
 use std::path::Path;
 
-use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnRecord, Zxid};
-use zk_server_core::tree::{LogReplay, RecoveryError, TreeLoader, TreeOptions};
+use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnDigest, TxnRecord, Zxid};
+use zk_server_core::tree::{LogReplay, RecoveredState, RecoveryError, TreeLoader, TreeOptions};
 use zk_storage::{
     FileSystem, RecoverySink, SinkError, SnapshotPart, SnapshotReadError, SnapshotTrailer,
     StoredHistoryError, read_snapshot,
 };
 
-use super::{Backup, BackupError, ReplayEnd};
+use super::BackupError;
 
 pub(super) struct BackupLoader {
-    end: ReplayEnd,
     /// The snapshot must contain no change of a later transaction.
-    zxid_max: Zxid,
+    snapshot_max: Zxid,
+    /// The last transaction to replay. `None` replays all logs.
+    end: Option<Zxid>,
     loader: TreeLoader,
     /// `None` until a snapshot is complete.
     replay: Option<LogReplay>,
     has_reached_end: bool,
+    has_last_digest: bool,
+    jumps: Vec<(Zxid, Zxid)>,
+    skipped_to: Option<Zxid>,
+}
+
+/// The result of a replay.
+pub(super) struct LoadedState {
+    pub(super) state: RecoveredState,
+    /// Whether the last replayed transaction has a digest.
+    pub(super) has_last_digest: bool,
+    /// The replayed neighbours whose zxids are not consecutive.
+    pub(super) jumps: Vec<(Zxid, Zxid)>,
+    /// The transaction after the state, if the logs skip the requested end.
+    pub(super) skipped_to: Option<Zxid>,
 }
 
 /// The end of a backup file.
@@ -30,13 +45,16 @@ pub(super) struct FileEnd {
 }
 
 impl BackupLoader {
-    pub(super) fn new(end: ReplayEnd, zxid_max: Zxid) -> Self {
+    pub(super) fn new(snapshot_max: Zxid, end: Option<Zxid>) -> Self {
         Self {
+            snapshot_max,
             end,
-            zxid_max,
             loader: empty_tree_loader(),
             replay: None,
             has_reached_end: false,
+            has_last_digest: false,
+            jumps: Vec::new(),
+            skipped_to: None,
         }
     }
 
@@ -51,7 +69,7 @@ impl BackupLoader {
             SnapshotPart::Acl(id, acl) => self.add_acl(id, acl),
             SnapshotPart::Node(node) => self.add_node(node),
         })?;
-        if end.zxid > self.zxid_max {
+        if end.zxid > self.snapshot_max {
             return Err(BackupError::EndTooEarly);
         }
         let done = self.snapshot_done(end.zxid, end.trailer);
@@ -63,21 +81,26 @@ impl BackupLoader {
     pub(super) fn finish(
         self,
         replayed: Result<(), StoredHistoryError>,
-    ) -> Result<Backup, BackupError> {
+    ) -> Result<LoadedState, BackupError> {
         if !self.has_reached_end {
             replayed?;
         }
         let state = self.replay.expect("a snapshot was read").finish();
-        if !self.has_reached_end && self.end != ReplayEnd::EndOfLogs {
+        if !self.has_reached_end && self.end.is_some() {
             return Err(BackupError::EndTooLate(state.last_zxid));
         }
-        Ok(Backup { state })
+        Ok(LoadedState {
+            state,
+            has_last_digest: self.has_last_digest,
+            jumps: self.jumps,
+            skipped_to: self.skipped_to,
+        })
     }
 }
 
 impl RecoverySink for BackupLoader {
     fn begin(&mut self) {
-        *self = Self::new(self.end, self.zxid_max);
+        *self = Self::new(self.snapshot_max, self.end);
     }
 
     fn add_session(&mut self, session: SnapshotSession) -> Result<(), SinkError> {
@@ -95,33 +118,32 @@ impl RecoverySink for BackupLoader {
     }
 
     fn snapshot_done(&mut self, zxid: Zxid, trailer: SnapshotTrailer) -> Result<(), SinkError> {
-        if zxid_of(trailer).is_some_and(|newest| newest > self.zxid_max) {
+        if zxid_of(trailer).is_some_and(|newest| newest > self.snapshot_max) {
             return Err(BackupError::EndTooEarly.into());
         }
         let loader = std::mem::replace(&mut self.loader, empty_tree_loader());
         self.replay = Some(loader.finish_snapshot(zxid, trailer.digest)?);
-        self.has_reached_end = self.end == ReplayEnd::Zxid(zxid);
+        self.has_reached_end = self.end == Some(zxid);
         Ok(())
     }
 
     fn replay_txn(&mut self, record: &TxnRecord) -> Result<(), SinkError> {
         let replay = self.replay.as_mut().expect("the logs follow a snapshot");
         let (after, seen) = (replay.last_zxid(), record.header.zxid);
-        let is_after_end = match self.end {
-            ReplayEnd::EndOfLogs => false,
-            ReplayEnd::Zxid(zxid) => seen > zxid,
-            ReplayEnd::TimeMs(time_ms) => record.header.time_ms > time_ms,
-        };
-        if !is_after_end {
-            replay.replay(record)?;
-            self.has_reached_end = self.end == ReplayEnd::Zxid(seen);
-            return Ok(());
+        if self.end.is_some_and(|end| seen > end) {
+            self.skipped_to = (!self.has_reached_end).then_some(seen);
+            self.has_reached_end = true;
+            // The error only ends the replay.
+            return Err(RecoveryError::Gap { after, seen }.into());
         }
-        // A requested zxid must exist, unless it directly precedes the first one of an epoch.
-        let is_missing = matches!(self.end, ReplayEnd::Zxid(zxid) if zxid.next() != seen);
-        self.has_reached_end |= !is_missing && (seen == after.next() || seen.counter() == 1);
-        // The error ends the replay. `finish` reports it only if the end was not reached.
-        Err(RecoveryError::Gap { after, seen }.into())
+        replay.replay(record)?;
+        if seen > after.next() {
+            self.jumps.push((after, seen));
+        }
+        let digest = record.digest;
+        self.has_last_digest = digest.is_some_and(|digest| digest.version == TxnDigest::VERSION);
+        self.has_reached_end = self.end == Some(seen);
+        Ok(())
     }
 
     fn detects_missing_txns(&self) -> bool {

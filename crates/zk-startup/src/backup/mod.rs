@@ -3,9 +3,14 @@
 //! `zk restore` and the admin command `restore` share this module. It needs no running server.
 
 mod history_search;
+mod later_changes;
 mod loader;
+mod replay;
 mod summary;
+#[cfg(test)]
+mod tests;
 mod ticket;
+mod time_search;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,16 +27,20 @@ use zk_storage::{
 
 use crate::SnapshotViewSource;
 pub use history_search::find_history;
+use later_changes::LaterChanges;
 use loader::BackupLoader;
+use replay::ReplaySource;
 pub use summary::BackupSummary;
 pub use ticket::{
     RESTORED_EPOCH_MAX, RestoreTicket, TicketError, clock_epoch, epoch_above, generate_cluster_id,
 };
+pub use time_search::find_time;
 
 /// The tree and the sessions of a backup, in memory.
 #[derive(Debug)]
 pub struct Backup {
     state: RecoveredState,
+    later_changes: Option<LaterChanges>,
 }
 
 /// Where the replay of the logs ends.
@@ -41,19 +50,14 @@ pub enum ReplayEnd {
     EndOfLogs,
     /// After this transaction.
     Zxid(Zxid),
-    /// Before the first transaction that is later than this time, in ms since 1970.
-    TimeMs(i64),
-}
-
-impl ReplayEnd {
-    /// The last transaction to replay. `None` if all transactions of `history` are too late.
-    fn zxid_in(self, history: &StoredHistory) -> Result<Option<Zxid>, IoError> {
-        match self {
-            Self::EndOfLogs => Ok(Some(Zxid(i64::MAX))),
-            Self::Zxid(zxid) => Ok(Some(zxid)),
-            Self::TimeMs(time_ms) => history.zxid_at(time_ms),
-        }
-    }
+    /// At a moment between two neighbours in the logs, whose zxids are not consecutive. The files
+    /// must prove that no transaction is missing there.
+    Between {
+        /// The last transaction to replay.
+        last: Zxid,
+        /// The transaction after the moment.
+        next: Zxid,
+    },
 }
 
 /// Why a backup cannot be read or restored.
@@ -72,13 +76,43 @@ pub enum BackupError {
              of another member"
     )]
     EndTooLate(Zxid),
-    /// The member has missed the transactions between this zxid and a leader's snapshot, and the
-    /// requested end may be among them.
+    /// The member has missed transactions, and the requested end may be among them.
     #[error(
-        "the requested point is in a gap of this member's history, which begins after zxid {0}: \
-         another member may have it; see `zk files restore-points`"
+        "the requested point is in a gap of this member's history, between the zxids {last} and \
+         {next}: another member may have it; see `zk files restore-points`"
     )]
-    EndInGap(Zxid),
+    EndInGap {
+        /// The last zxid before the gap.
+        last: Zxid,
+        /// The first zxid after the gap.
+        next: Zxid,
+    },
+    /// The logs lack transactions between a backup file and the requested end.
+    #[error(
+        "the logs have a gap between the zxids {last} and {next}: use the logs of another member, \
+         or this member's dataDir in place of the backup"
+    )]
+    GapInLogs {
+        /// The last transaction before the gap.
+        last: Zxid,
+        /// The first transaction after the gap.
+        next: Zxid,
+    },
+    /// No transaction has the requested zxid.
+    #[error("the history has no such transaction: zxid {next} follows {last}")]
+    NoSuchTxn {
+        /// The transaction before the requested zxid.
+        last: Zxid,
+        /// The transaction after it.
+        next: Zxid,
+    },
+    /// The times in the logs pass the requested time after each of these transactions.
+    #[error(
+        "the times in the logs go backwards, so the requested time has occurred more than once: \
+         choose the state with {}; `zk files txnlog` shows the transactions",
+        list_zxid_options(.0)
+    )]
+    AmbiguousTime(Vec<Zxid>),
     /// The logs do not continue the backup file with this zxid.
     #[error("the logs have no transaction after the backup's zxid {0}: use other logs, or none")]
     NoLaterTxns(Zxid),
@@ -110,15 +144,23 @@ pub enum BackupError {
     Io(#[from] IoError),
 }
 
+fn list_zxid_options(zxids: &[Zxid]) -> String {
+    let options = zxids.iter().map(|zxid| format!("--to-zxid {zxid}"));
+    Vec::from_iter(options).join(" or ")
+}
+
 impl Backup {
     /// Reads a snapshot file, and verifies its checksums.
     ///
     /// # Errors
     /// [`BackupError::File`].
     pub fn read_file(fs: &dyn FileSystem, path: &Path) -> Result<Self, BackupError> {
-        let mut loader = BackupLoader::new(ReplayEnd::EndOfLogs, Zxid(i64::MAX));
+        let mut loader = BackupLoader::new(Zxid(i64::MAX), None);
         loader.read_file(fs, path)?;
-        loader.finish(Ok(()))
+        Ok(Self {
+            state: loader.finish(Ok(()))?.state,
+            later_changes: None,
+        })
     }
 
     /// Replays the logs of `history` up to `end`. The replay starts from the snapshot `file`, or
@@ -132,17 +174,7 @@ impl Backup {
         history: &StoredHistory,
         end: ReplayEnd,
     ) -> Result<Self, BackupError> {
-        let zxid_max = end.zxid_in(history)?.ok_or(BackupError::EndTooEarly)?;
-        let mut loader = BackupLoader::new(end, zxid_max);
-        let replayed = match file {
-            Some(path) => history.read_logs(loader.read_file(fs, path)?, &mut loader),
-            None => history.read(zxid_max, &mut loader),
-        };
-        let backup = loader.finish(replayed)?;
-        if file.is_some() && end == ReplayEnd::EndOfLogs && backup.state.last_txn.is_none() {
-            return Err(BackupError::NoLaterTxns(backup.zxid()));
-        }
-        Ok(backup)
+        ReplaySource { fs, file, history }.rebuild(end)
     }
 
     /// The last transaction in the backup.
@@ -170,8 +202,16 @@ impl Backup {
     pub fn is_inconsistent(&self) -> bool {
         let trailer = self.state.fuzzy.and_then(|range| range.snapshot_trailer());
         self.state.digest_mismatch_at().is_some()
+            || self.later_changes.is_some()
             || self.state.nodes_without_acl > 0
             || trailer.is_some_and(|(zxid, _)| zxid > self.zxid())
+    }
+
+    /// The next zxid that the same files rebuild exactly, if this tree already has changes of later
+    /// transactions.
+    #[must_use]
+    pub fn next_exact_zxid(&self) -> Option<Zxid> {
+        self.later_changes?.logged_end
     }
 
     /// The summary of a backup file with this state.

@@ -17,8 +17,7 @@ pub struct AdminConfig {
     /// Host names at which browsers can open the console, besides the names in `address` and in the
     /// membership. If the server runs alone, they include the host of its `server.N` line.
     pub host_names: Vec<String>,
-    /// The mode of the web console. `None` makes it writable on loopback and read-only on all other
-    /// addresses.
+    /// The mode of the web console. With `None`, it is off.
     pub console: Option<ConsoleMode>,
     /// The path of the commands, without a final slash.
     pub command_url: String,

@@ -19,7 +19,7 @@ const GENERATED_MARK: &str =
 
 /// The keys that most operators need, each with its purpose.
 #[rustfmt::skip]
-const COMMON_KEYS: [(&str, &str); 20] = [
+const COMMON_KEYS: [(&str, &str); 21] = [
     ("dataDir", "The directory of the data. Required"),
     ("dataLogDir", "A separate disk for the transaction log"),
     ("clientPort", "The port for clients without TLS, usually 2181"),
@@ -34,7 +34,8 @@ const COMMON_KEYS: [(&str, &str); 20] = [
     ("autopurge.retainTime", "Hours in which you can undo a mistake"),
     ("4lw.commands.whitelist", "The words for `zk doctor` and monitoring"),
     ("metricsProvider.className", "Opens the port for Prometheus"),
-    ("admin.serverAddress", "Opens the console and the probes to other machines"),
+    ("admin.serverAddress", "Opens the admin port, with the probes, to other machines"),
+    ("admin.console", "Switches the web console on"),
     ("DigestAuthenticationProvider.superDigest", "The super user"),
     ("secureClientPort", "The port for clients with TLS, usually 2281"),
     ("ssl.keyStore.location", "The server's key and certificate"),

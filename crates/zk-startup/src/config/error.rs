@@ -26,6 +26,24 @@ pub enum ConfigError {
         /// The cause.
         source: io::Error,
     },
+    /// An error that the warnings about other settings may explain.
+    #[error("{error}\nwarning: {}", warnings.join("\nwarning: "))]
+    WithWarnings {
+        /// The error.
+        error: Box<Self>,
+        /// At least one warning.
+        warnings: Vec<String>,
+    },
+}
+
+impl ConfigError {
+    pub(super) fn with_warnings(self, warnings: Vec<String>) -> Self {
+        if warnings.is_empty() {
+            return self;
+        }
+        let error = Box::new(self);
+        Self::WithWarnings { error, warnings }
+    }
 }
 
 /// Creates a [`ConfigError::Invalid`].

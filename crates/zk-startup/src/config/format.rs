@@ -191,8 +191,8 @@ impl ValueFormat {
             Self::Host => "127.0.0.1".to_owned(),
             Self::Interval => "90m".to_owned(),
             Self::DigestAlgorithm => "SHA-256".to_owned(),
-            Self::SuperDigest => "super:hash".to_owned(),
-            Self::FourLetterWords => "ruok, stat".to_owned(),
+            Self::SuperDigest => "super:D/InIHSb7yEEbrWz8b9l71RjZJU=".to_owned(),
+            Self::FourLetterWords => "ruok,stat".to_owned(),
             Self::Server => "localhost:2888:3888".to_owned(),
             Self::ServerIds => "1:2".to_owned(),
         }

@@ -4,6 +4,17 @@ use super::format::split_names;
 use std::collections::BTreeSet;
 use std::fmt;
 
+/// All words that the server knows.
+pub const FOUR_LETTER_WORDS: [&str; 21] = [
+    "conf", "cons", "crst", "dirs", "dump", "envi", "gtmk", "hash", "hist", "isro", "link", "load",
+    "mntr", "ruok", "srst", "srvr", "stat", "stmk", "wchc", "wchp", "wchs",
+];
+
+/// The entries of a whitelist that allow nothing.
+pub(super) fn find_unknown_words(text: &str) -> impl Iterator<Item = String> {
+    split_names(text).filter(|word| word != "*" && !FOUR_LETTER_WORDS.contains(&&**word))
+}
+
 /// The four-letter words that the client port answers (`FourLetterCommands.java`).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FourLetterWords {

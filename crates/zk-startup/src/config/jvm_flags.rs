@@ -29,25 +29,51 @@ impl JvmFlags {
     ///
     /// # Errors
     ///
-    /// If a quote is never closed, or if the text may hide settings from this function.
-    pub fn parse(variable: &str, text: &str) -> Result<Self, &'static str> {
+    /// If a quote is never closed, if the text may hide settings from this function, or if it has a
+    /// word with which Java would not start.
+    pub fn parse(variable: &str, text: &str) -> Result<Self, String> {
+        let words = split_words(text, !variable.ends_with("FLAGS"))?;
         let mut flags = Self::default();
-        for word in split_words(text, !variable.ends_with("FLAGS"))? {
-            let (name, value) = word.split_once('=').unwrap_or((&word, ""));
+        let mut is_operand = false;
+        for (word, number) in words.iter().zip(1..) {
+            let (name, value) = word.split_once('=').unwrap_or((word, ""));
+            let refuse = |problem| Err(format!("word {number} {problem}: {}", outline(&words)));
             if name.starts_with('@') || name == "-XX:VMOptionsFile" {
-                return Err("a file of options is not read: move its -D settings here");
+                return Err("a file of options is not read: move its -D settings here".into());
+            } else if name.trim_start_matches(['"', '\'']).starts_with("-D")
+                && !name.starts_with('-')
+            {
+                return Err(
+                    "quotes around a -D setting are not removed: write it without them".into(),
+                );
+            } else if !name.starts_with('-') && !is_operand {
+                return refuse("does not begin with a plain -");
+            } else if word.contains("\u{a0}-D") || name.contains(",-D") {
+                return refuse("contains another setting, which needs a plain blank before it");
             } else if let Some(key) = name.strip_prefix("-D") {
-                flags
-                    .properties
-                    .push((hide_value_in_key(key), value.to_owned()));
+                let property = (hide_value_in_key(key), value.to_owned());
+                flags.properties.push(property);
             } else if name.starts_with('-') {
                 flags.options.push(name.to_owned());
-            } else if name.trim_start_matches(['"', '\'']).starts_with("-D") {
-                return Err("quotes around a -D setting are not removed: write it without them");
             }
+            is_operand = takes_operand(word);
         }
         Ok(flags)
     }
+}
+
+/// Whether the next word can belong to this option, as after `--add-opens`.
+fn takes_operand(word: &str) -> bool {
+    matches!(word, "-cp" | "-classpath" | "-p") || word.starts_with("--") && !word.contains('=')
+}
+
+/// The keys of the words, without anything that may be a secret.
+fn outline(words: &[String]) -> String {
+    let outline_word = |word: &String| match word.split_once('=') {
+        Some((key, _)) if key.contains('.') => format!("{}=(hidden)", hide_value_in_key(key)),
+        _ => "(hidden)".to_owned(),
+    };
+    Vec::from_iter(words.iter().map(outline_word)).join(" ")
 }
 
 /// Hides the text after a `:` or a blank. No key has these, so the operator has probably meant `=`,
@@ -87,17 +113,38 @@ mod tests {
 
     #[test]
     fn the_variables_of_the_scripts_keep_quotes_and_backslashes() {
-        let text = "-Xmx1g -javaagent:a.jar=secret \n -Da=it's -Db=\\Q\"x\" -De -Df=1=2 secret";
+        let text = "-Xmx1g -javaagent:a.jar=secret \n -Da=it's -Db=\\Q\"x\" -De -Df=1=2 -cp secret";
         let expected = ["a:it's", "b:\\Q\"x\"", "e:", "f:1=2"];
         assert_eq!(settings("JVMFLAGS", text), expected);
         let options = JvmFlags::parse("JVMFLAGS", text).unwrap().options;
-        assert_eq!(options, ["-Xmx1g", "-javaagent:a.jar"]);
+        assert_eq!(options, ["-Xmx1g", "-javaagent:a.jar", "-cp"]);
     }
 
     #[test]
     fn in_the_variables_of_java_quotes_hold_blanks() {
         let text = r#"'-Da=x y' -Db="it's \E""#;
         assert_eq!(settings("JAVA_TOOL_OPTIONS", text), ["a:x y", r"b:it's \E"]);
+    }
+
+    #[test]
+    fn a_setting_that_java_would_not_read_is_refused_by_its_key() {
+        for text in [
+            "\u{2013}Da.b=secret",
+            "a.b=secret",
+            "-D a.b=secret",
+            "-Xmx1g\u{a0}-Da.b=secret",
+            "-Xmx1g,-Da.b=secret",
+            "\"-Xmx1g -Da.b=secret\"",
+            "-Da.b=my secret",
+        ] {
+            let error = JvmFlags::parse("JVMFLAGS", text).unwrap_err();
+            assert!(
+                error.contains("a.b") && !error.contains("secret"),
+                "{error}"
+            );
+        }
+        let with_operand = "--add-opens java.base/java.lang=ALL-UNNAMED -Da=1";
+        assert_eq!(settings("JVMFLAGS", with_operand), ["a:1"]);
     }
 
     #[test]

@@ -5,6 +5,7 @@
     reason = "the configuration files and myid are read here"
 )]
 
+use super::data_directories::check_data_directories;
 use super::effective::EffectiveConfig;
 use super::error::ConfigError;
 use super::resolve;
@@ -62,7 +63,18 @@ impl Config {
             jvm_flags,
             overrides,
         };
+        let corrections = check_data_directories(&sources)?.into_iter();
+        let (corrected, warnings): (Vec<_>, Vec<_>) = corrections
+            .map(|correction| (correction.setting, correction.warning))
+            .unzip();
+        let overrides = [corrected, overrides.to_vec()].concat();
+        let sources = ConfigSources {
+            overrides: &overrides,
+            ..sources
+        };
         let mut loaded = Self::parse(&sources, read_file)?;
+        loaded.effective.warnings.extend_from_slice(&warnings);
+        loaded.warnings.extend(warnings);
         loaded.config.file = Some(absolute_path(path)?);
         Ok(loaded)
     }
@@ -87,20 +99,41 @@ impl Config {
     /// `port` is 0, the system chooses one.
     #[must_use]
     pub fn dev(data_dir: &Path, port: u16) -> Self {
-        let settings = format!("dataDir=.\nclientPort={port}\n{DEV_SETTINGS}");
+        let loaded = Self::dev_with_lines(data_dir, port, "");
+        loaded
+            .expect("the settings of a development server are valid")
+            .config
+    }
+
+    /// Like [`dev`](Self::dev), with further lines of `zoo.cfg`. A later line replaces an earlier
+    /// one.
+    ///
+    /// # Errors
+    ///
+    /// A [`ConfigError`] names the setting that must change.
+    pub fn dev_with_lines(
+        data_dir: &Path,
+        port: u16,
+        lines: &str,
+    ) -> Result<LoadedConfig, ConfigError> {
+        let settings = format!("dataDir=.\nclientPort={port}\n{DEV_SETTINGS}{lines}");
         let sources = ConfigSources {
             path: Path::new("dev"),
             text: settings.as_bytes(),
             jvm_flags: &[],
             overrides: &[],
         };
-        let loaded = Self::parse(&sources, |_| Ok(None));
-        let mut config = loaded.expect("the settings above are valid").config;
+        let is_own_file = |path: &Path| path.ends_with("myid");
+        let mut loaded = Self::parse(&sources, |path| match is_own_file(path) {
+            true => Ok(None),
+            false => read_file(path),
+        })?;
+        let config = &mut loaded.config;
         config.data_dir = data_dir.to_owned();
         config.data_log_dir = data_dir.to_owned();
         config.client_port.address = ListenAddress::Loopback;
         config.metrics.address = ListenAddress::Loopback;
-        config
+        Ok(loaded)
     }
 }
 
@@ -122,8 +155,8 @@ const DEV_SETTINGS: &str = "tickTime=2000\ninitLimit=10\nsyncLimit=5\nmaxClientC
 
 /// The content of a file. `None` if there is no such file.
 fn read_file(path: &Path) -> io::Result<Option<String>> {
-    match std::fs::read_to_string(path) {
-        Ok(text) => Ok(Some(text)),
+    match std::fs::read(path) {
+        Ok(content) => Ok(Some(zk_text::decode(&content))),
         Err(error)
             if matches!(
                 error.kind(),

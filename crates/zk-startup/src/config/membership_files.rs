@@ -36,7 +36,7 @@ use super::Membership;
 use super::key::PROPERTY_PREFIX;
 use super::membership_overlay::{MEMBERSHIP_OVERLAY_FILE, format_overlay};
 use super::port_settings::is_replaced;
-use super::properties::{self, InvalidEscapeError};
+use super::properties::{self, PropertyError};
 use super::resolve::MY_ID_FILE;
 
 const DYNAMIC_FILE_KEY: &str = "dynamicConfigFile";
@@ -48,13 +48,13 @@ const MEMBER_KEY_PREFIXES: [&str; 5] = ["server.", "group", "weight", DYNAMIC_FI
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MembershipFileError {
-    /// Someone changed the configuration file, and it now has an invalid escape.
+    /// Someone changed the configuration file, and it now has an entry that cannot be read.
     #[error("{}:{}: {source}", path.display(), source.line)]
-    InvalidEscape {
+    InvalidProperty {
         /// The file.
         path: PathBuf,
         /// The line.
-        source: InvalidEscapeError,
+        source: PropertyError,
     },
     /// The configuration file no longer exists.
     #[error("{} no longer exists", path.display())]
@@ -222,7 +222,7 @@ impl MembershipFiles {
     fn back_up(&self) -> Result<(), MembershipFileError> {
         let content = self.read_static_config()?;
         let properties =
-            properties::parse(&content).map_err(|source| self.invalid_escape_error(source))?;
+            properties::parse(&content).map_err(|source| self.invalid_property_error(source))?;
         if properties
             .iter()
             .any(|property| strip_property_prefix(&property.key) == DYNAMIC_FILE_KEY)
@@ -284,7 +284,7 @@ impl MembershipFiles {
         };
         let content = self.read_static_config()?;
         let kept = properties::retain_keys(&content, keeps);
-        let mut kept = kept.map_err(|source| self.invalid_escape_error(source))?;
+        let mut kept = kept.map_err(|source| self.invalid_property_error(source))?;
         kept.extend_from_slice(properties::format_line(DYNAMIC_FILE_KEY, pointer).as_bytes());
         self.write(&path, format_membership(config, false).as_bytes())?;
         // A start must find this server's line after every step.
@@ -332,8 +332,8 @@ impl MembershipFiles {
         Ok(())
     }
 
-    fn invalid_escape_error(&self, source: InvalidEscapeError) -> MembershipFileError {
-        MembershipFileError::InvalidEscape {
+    fn invalid_property_error(&self, source: PropertyError) -> MembershipFileError {
+        MembershipFileError::InvalidProperty {
             path: self.path.clone(),
             source,
         }

@@ -14,12 +14,14 @@
 //!
 //! A backslash does not continue a comment. A blank line ends a continuation. A key without a value
 //! has the empty value. A backslash before any other character stands for that character. Java's
-//! `Properties.load(InputStream)` reads the bytes as ISO-8859-1, and so does this module. Other
-//! characters are written as UTF-16 units with `\uXXXX`.
+//! `Properties.load(InputStream)` reads the bytes as ISO-8859-1, and so does this module, unless
+//! the file has a byte order mark. Other characters are written as UTF-16 units with `\uXXXX`.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use thiserror::Error;
+use zk_proto::quorum::EnsembleConfig;
 
 /// One entry of a properties file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,59 +33,91 @@ pub struct Property {
     /// The value, with its escapes resolved. It has no leading blanks, but it keeps the trailing
     /// ones.
     pub value: String,
-    /// Whether the entry contains a byte above 127. Java reads such a byte as one character of
-    /// ISO-8859-1, even in a UTF-8 file.
-    pub has_latin1: bool,
-    /// The position of the entry in the file, including the end of its last line.
+    /// Whether the entry contains a character other than ASCII, which is no escape.
+    pub has_non_ascii: bool,
+    /// The position of the entry in the text, including the end of its last line.
     bytes: Range<usize>,
 }
 
-/// A `\u` escape that is no character.
-///
+/// An entry that cannot be read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[error("{reason}")]
+pub struct PropertyError {
+    /// The line on which the entry begins, counted from 1.
+    pub line: u32,
+    reason: &'static str,
+}
+
 /// Either fewer than four hex digits follow, and Java rejects the file as well. Or the UTF-16 units
 /// are an unpaired surrogate, which no file name or host name can contain.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("malformed \\u escape: expected four hex digits that form a character")]
-pub struct InvalidEscapeError {
-    /// The line on which the entry with the escape begins, counted from 1.
-    pub line: u32,
-}
+const MALFORMED_ESCAPE: &str =
+    "malformed \\u escape: expected four hex digits that form a character";
 
 /// Reads every entry of a properties file, in the order of the file. If a key occurs several times,
 /// the result contains all of its entries.
 ///
 /// # Errors
 ///
-/// [`InvalidEscapeError`] for the first escape that is no character.
-pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, InvalidEscapeError> {
-    logical_lines(bytes)
-        .into_iter()
-        .map(|logical| parse_entry(&logical))
-        .collect()
+/// For the first entry with an escape that is no character, or with bytes that cannot be decoded.
+pub fn parse(bytes: &[u8]) -> Result<Vec<Property>, PropertyError> {
+    parse_text(&zk_text::decode_properties(bytes))
+}
+
+/// Reads the text of a dynamic configuration file.
+///
+/// # Errors
+/// The reason, unless each line is a valid `server.N`, `group.N`, `weight.N` or `version`.
+pub(super) fn parse_members(text: &str) -> Result<EnsembleConfig, String> {
+    let properties = parse_text(text).map_err(|error| format!("line {}: {error}", error.line))?;
+    let entries = properties.iter().map(|entry| (&*entry.key, &*entry.value));
+    EnsembleConfig::from_entries(entries).map_err(|error| error.to_string())
+}
+
+/// Reads the members for a reconfig. A server lets the last line of a key win, as Java does. Here
+/// that would remove the member whose number was mistyped.
+///
+/// # Errors
+/// The reason, if a line is invalid or a key is repeated.
+pub fn parse_distinct_members(text: &str) -> Result<EnsembleConfig, String> {
+    let mut keys = BTreeSet::new();
+    for Property { line, key, .. } in parse_text(text).iter().flatten() {
+        if !keys.insert(key.clone()) {
+            return Err(format!("line {line}: {key} is repeated"));
+        }
+    }
+    parse_members(text)
+}
+
+fn parse_text(text: &str) -> Result<Vec<Property>, PropertyError> {
+    logical_lines(text).iter().map(parse_entry).collect()
 }
 
 /// Returns the file without the entries whose keys are not to be kept. Everything else stays
-/// unchanged. The result ends with a complete line, so the caller can append lines.
+/// unchanged, except that UTF-16 becomes UTF-8. The result ends with a complete line, so the caller
+/// can append lines.
 ///
 /// # Errors
 /// The same errors as [`parse`].
 pub(super) fn retain_keys(
     bytes: &[u8],
     keeps: impl Fn(&str) -> bool,
-) -> Result<Vec<u8>, InvalidEscapeError> {
-    let mut kept = Vec::with_capacity(bytes.len());
-    let mut end = 0;
-    for property in parse(bytes)? {
+) -> Result<Vec<u8>, PropertyError> {
+    let mut text = zk_text::decode_properties(bytes);
+    for property in parse_text(&text)?.into_iter().rev() {
         if !keeps(&property.key) {
-            kept.extend_from_slice(bytes.get(end..property.bytes.start).unwrap_or_default());
-            end = property.bytes.end;
+            text.replace_range(property.bytes, "");
         }
     }
-    kept.extend_from_slice(bytes.get(end..).unwrap_or_default());
-    if !matches!(kept.last(), None | Some(b'\n' | b'\r')) {
-        kept.push(b'\n');
+    if !text.is_empty() && !text.ends_with(['\n', '\r']) {
+        text.push('\n');
     }
-    Ok(kept)
+    if zk_text::has_byte_order_mark(bytes) {
+        // Apache's server ignores the line that has the mark.
+        let text = text.trim_start_matches(['\n', '\r']);
+        return Ok(format!("\u{feff}\n{text}").into_bytes());
+    }
+    let to_latin1 = |character| u8::try_from(character).expect("the file is ISO-8859-1");
+    Ok(text.chars().map(to_latin1).collect())
 }
 
 /// Returns a line that [`parse`] reads as this key and value. The key must not need an escape.
@@ -108,13 +142,14 @@ struct LogicalLine {
 }
 
 /// Joins natural lines into logical lines, and skips comments and blank lines.
-fn logical_lines(bytes: &[u8]) -> Vec<LogicalLine> {
+fn logical_lines(text: &str) -> Vec<LogicalLine> {
     let mut logical_lines = Vec::new();
     let mut open: Option<LogicalLine> = None;
-    for (line, (range, natural)) in (1..).zip(natural_lines(bytes)) {
-        let text = skip_blanks(natural);
+    for (line, (range, natural)) in (1..).zip(natural_lines(text)) {
+        let natural = Vec::from_iter(natural.chars());
+        let text = skip_blanks(&natural);
         let begins = open.as_ref().is_none_or(|logical| logical.text.is_empty());
-        if begins && matches!(text.first(), None | Some(b'#' | b'!')) {
+        if begins && matches!(text.first(), None | Some('#' | '!')) {
             open = None;
             continue;
         }
@@ -124,12 +159,10 @@ fn logical_lines(bytes: &[u8]) -> Vec<LogicalLine> {
             text: Vec::new(),
         });
         logical.bytes.end = range.end;
-        let backslashes = text.iter().rev().take_while(|&&byte| byte == b'\\').count();
+        let backslashes = text.iter().rev().take_while(|&&last| last == '\\').count();
         let is_continued = backslashes % 2 == 1;
         let kept = text.len() - usize::from(is_continued);
-        logical
-            .text
-            .extend(text.iter().take(kept).copied().map(char::from));
+        logical.text.extend(text.iter().take(kept));
         if !is_continued {
             logical_lines.extend(open.take());
         }
@@ -140,13 +173,12 @@ fn logical_lines(bytes: &[u8]) -> Vec<LogicalLine> {
 
 /// Splits the file at LF, CR and CR LF. Returns each line and its range, which includes the end of
 /// the line.
-fn natural_lines(bytes: &[u8]) -> impl Iterator<Item = (Range<usize>, &[u8])> {
+fn natural_lines(text: &str) -> impl Iterator<Item = (Range<usize>, &str)> {
     let mut start = 0;
     std::iter::from_fn(move || {
-        let rest = bytes.get(start..).filter(|rest| !rest.is_empty())?;
-        let length = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
-        let (line, tail) = rest.split_at(length.unwrap_or(rest.len()));
-        let ending = if tail.starts_with(b"\r\n") {
+        let rest = text.get(start..).filter(|rest| !rest.is_empty())?;
+        let (line, tail) = rest.split_at(rest.find(['\n', '\r']).unwrap_or(rest.len()));
+        let ending = if tail.starts_with("\r\n") {
             2
         } else {
             tail.len().min(1)
@@ -162,8 +194,12 @@ fn is_blank(character: char) -> bool {
 }
 
 /// Splits a logical line at its separator, and resolves the escapes in the key and in the value.
-fn parse_entry(logical: &LogicalLine) -> Result<Property, InvalidEscapeError> {
-    let text = logical.text.as_slice();
+fn parse_entry(logical: &LogicalLine) -> Result<Property, PropertyError> {
+    let (text, line) = (logical.text.as_slice(), logical.line);
+    let error = |reason| PropertyError { line, reason };
+    if text.contains(&zk_text::REPLACEMENT) {
+        return Err(error(zk_text::UNDECODABLE));
+    }
     let mut is_escaped = false;
     let key_end = text
         .iter()
@@ -182,20 +218,17 @@ fn parse_entry(logical: &LogicalLine) -> Result<Property, InvalidEscapeError> {
         ['=' | ':', value @ ..] => skip_blanks(value),
         value => value,
     };
-    let line = logical.line;
     Ok(Property {
         line,
-        key: unescape(key).ok_or(InvalidEscapeError { line })?,
-        value: unescape(value).ok_or(InvalidEscapeError { line })?,
-        has_latin1: text.iter().any(|character| !character.is_ascii()),
+        key: unescape(key).ok_or(error(MALFORMED_ESCAPE))?,
+        value: unescape(value).ok_or(error(MALFORMED_ESCAPE))?,
+        has_non_ascii: text.iter().any(|character| !character.is_ascii()),
         bytes: logical.bytes.clone(),
     })
 }
 
-fn skip_blanks<C: Copy + Into<char>>(text: &[C]) -> &[C] {
-    let start = text
-        .iter()
-        .position(|&character| !is_blank(character.into()));
+fn skip_blanks(text: &[char]) -> &[char] {
+    let start = text.iter().position(|&character| !is_blank(character));
     text.get(start.unwrap_or(text.len())..).unwrap_or_default()
 }
 
@@ -266,6 +299,27 @@ mod tests {
         assert_eq!(parse_single_entry("k = :v"), ("k".into(), ":v".into()));
         assert_eq!(parse_single_entry("k"), ("k".into(), String::new()));
         assert_eq!(parse_single_entry("=v"), (String::new(), "v".into()));
+    }
+
+    #[test]
+    fn a_mark_is_no_part_of_the_first_key_also_after_a_rewrite() {
+        let text = "\u{feff}a=ü\r\nb=2\r\n";
+        let utf16 = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        for file in [text.as_bytes(), &utf16] {
+            let kept = retain_keys(file, |key| key == "a").unwrap();
+            assert_eq!(kept, "\u{feff}\na=ü\r\n".as_bytes());
+            assert_eq!(retain_keys(&kept, |_| true).unwrap(), kept);
+            for file in [file, &kept] {
+                let first = parse(file).unwrap().remove(0);
+                assert_eq!((&*first.key, &*first.value), ("a", "ü"));
+            }
+        }
+    }
+
+    #[test]
+    fn bytes_that_cannot_be_decoded_are_an_error_outside_of_comments() {
+        assert_eq!(parse(b"\xef\xbb\xbf# \xb2\na=1").unwrap().len(), 1);
+        assert_eq!(parse(b"\xef\xbb\xbf# a\na=\xb2").unwrap_err().line, 2);
     }
 
     #[test]
@@ -343,7 +397,7 @@ mod tests {
     fn bytes_above_127_are_latin_1_and_reported() {
         let found = parse(b"k=\xe9").unwrap();
         assert_eq!(
-            found.first().map(|p| (p.value.as_str(), p.has_latin1)),
+            found.first().map(|p| (p.value.as_str(), p.has_non_ascii)),
             Some(("\u{e9}", true))
         );
     }
@@ -353,7 +407,10 @@ mod tests {
         for text in [r"k=\u12", r"k=\u12g4", r"k=\ud83d", r"\u00=v"] {
             assert_eq!(
                 parse(format!("#\n{text}").as_bytes()),
-                Err(InvalidEscapeError { line: 2 }),
+                Err(PropertyError {
+                    line: 2,
+                    reason: MALFORMED_ESCAPE
+                }),
                 "{text}"
             );
         }
@@ -417,7 +474,7 @@ mod tests {
 
         #[test]
         fn special_characters_in_any_order_are_read_or_rejected(text in r"[\\=: \n\r#!ua1]{0,60}") {
-            let lines = u32::try_from(natural_lines(text.as_bytes()).count()).unwrap();
+            let lines = u32::try_from(natural_lines(&text).count()).unwrap();
             for property in parse(text.as_bytes()).unwrap_or_default() {
                 prop_assert!((1..=lines).contains(&property.line));
             }

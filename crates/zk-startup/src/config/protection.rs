@@ -2,7 +2,6 @@
 //! to start.
 
 use zk_proto::Id;
-use zk_server_core::SessionPasswords;
 use zk_tls::ClientAuth;
 
 use super::error::{ConfigError, invalid};
@@ -25,21 +24,6 @@ impl Config {
         self.client_port.tls.files = files.clone();
         self.quorum.tls.files = files.clone();
         (self.quorum.dials_tls, self.core.auth.x509_enabled) = (true, true);
-    }
-
-    /// The passwords of sessions: random ones if the members authenticate each other, or if a
-    /// server that runs alone authenticates its clients (ADR 1).
-    #[must_use]
-    pub fn effective_session_passwords(&self) -> SessionPasswords {
-        let is_secured = if self.membership.is_some() {
-            self.authenticates_members()
-        } else {
-            self.client_port.has_tls() || self.sasl.clients.is_some()
-        };
-        match self.core.session_passwords {
-            SessionPasswords::APACHE if is_secured => SessionPasswords::RANDOM,
-            chosen => chosen,
-        }
     }
 
     /// Whether every other server must present a certificate or authenticate.

@@ -9,7 +9,8 @@ use super::membership_files::{own_line_path, parse_own_line, proposed_file_path}
 use super::membership_overlay::{MEMBERSHIP_OVERLAY_FILE, apply_overlay};
 use super::origin::SettingOrigin;
 use super::port_settings::PortSettings;
-use super::settings::{self, Setting};
+use super::properties::parse_members;
+use super::settings::{self, CollectedSettings, Setting};
 use super::table;
 use super::{Config, ListenAddress, Membership, ServerId};
 use std::io;
@@ -34,6 +35,17 @@ pub(super) fn resolve(
 ) -> Result<LoadedConfig, ConfigError> {
     let mut warnings = Vec::new();
     let collected = settings::collect_settings(sources, &mut warnings)?;
+    // A key that has no effect is often the reason why another one is missing.
+    resolve_settings(sources, read_file, collected, warnings.clone())
+        .map_err(|error| error.with_warnings(warnings))
+}
+
+fn resolve_settings(
+    sources: &ConfigSources<'_>,
+    read_file: FileReader<'_>,
+    collected: CollectedSettings,
+    mut warnings: Vec<String>,
+) -> Result<LoadedConfig, ConfigError> {
     let settings = SettingsResolver {
         sources,
         read_file,
@@ -133,7 +145,10 @@ impl SettingsResolver<'_> {
 
     /// The membership in a file. `None` if there is no such file.
     fn read_members(&self, path: &Path) -> Result<Option<EnsembleConfig>, ConfigError> {
-        let members = self.read(path)?.map(|text| text.parse()).transpose();
+        let members = self
+            .read(path)?
+            .map(|text| parse_members(&text))
+            .transpose();
         members.map_err(|error| invalid(path.display(), error))
     }
 
@@ -142,7 +157,7 @@ impl SettingsResolver<'_> {
         let Some(text) = self.read(&path)? else {
             return Ok(None);
         };
-        let line = text.lines().next().unwrap_or_default();
+        let line = text.trim_start().lines().next().unwrap_or_default();
         let Ok(id) = line.trim().parse() else {
             let message = format!("{line:?} is not a server id: expected an integer of 64 bits");
             return Err(invalid(path.display(), message));

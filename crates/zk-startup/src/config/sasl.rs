@@ -76,6 +76,7 @@ impl SettingsResolver<'_> {
             self.apply_quorum_sasl(&jaas, &mut config.sasl)?;
         }
         self.check_fips_mode(&config.sasl)?;
+        warnings.extend(self.explain_missing_users(&jaas, section, config));
         if config.sasl.clients.is_some() && !config.core.auth.sasl_enabled {
             warnings.push(
                 "clients can authenticate with SASL, but ACLs cannot name them: set authProvider.1=\
@@ -84,6 +85,26 @@ impl SettingsResolver<'_> {
             );
         }
         Ok(())
+    }
+
+    /// Returns a warning if the JAAS file lets no client log in, although it seems meant to.
+    fn explain_missing_users(
+        &self,
+        jaas: &JaasFile,
+        section: &str,
+        config: &Config,
+    ) -> Option<String> {
+        let file = &self.get(JAAS_KEY)?.text;
+        let cause = match (&config.sasl.clients, jaas.line_of(section)) {
+            (Some(ServerLogin::DigestMd5(users)), Some(line)) if users.is_empty() => {
+                format!("line {line}: the section {section} has no option user_NAME=\"password\"")
+            }
+            (None, _) if config.core.auth.sasl_enabled => format!("there is no section {section}"),
+            _ => return None,
+        };
+        Some(format!(
+            "{file}: {cause}, so no client can log in with SASL"
+        ))
     }
 
     fn apply_quorum_sasl(&self, jaas: &JaasFile, sasl: &mut SaslConfig) -> Result<(), ConfigError> {

@@ -5,6 +5,7 @@
 
 use super::error::{ConfigError, invalid};
 use super::format::{ANY_INT, SettingValue, ValueFormat};
+use super::four_letter::find_unknown_words;
 use super::jvm_flags::{JvmFlags, hide_value_in_key};
 use super::key::{ConfigKey, KeyHandling, KeySource, PROPERTY_PREFIX};
 use super::load::ConfigSources;
@@ -14,6 +15,7 @@ use super::table;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use zk_server_core::DigestAlgorithm;
 
 const HIDDEN_VALUE: &str = "(hidden)";
 
@@ -174,7 +176,7 @@ fn read_sources(
     let properties = properties::parse(sources.text);
     for property in properties.map_err(|error| invalid(location(error.line), error))? {
         let origin = location(property.line);
-        if property.has_latin1 {
+        if property.has_non_ascii && !zk_text::has_byte_order_mark(sources.text) {
             warnings.push(format!(
                 "{origin}: bytes above 127 are read as ISO-8859-1: write \\uXXXX escapes instead"
             ));
@@ -245,12 +247,15 @@ impl RawSetting {
         } else {
             spelling
         };
+        // Java's blanks end at U+0020. Others can be the last byte of a letter in a path.
+        let is_path = key.format == ValueFormat::Path;
+        let is_blank = |character: char| character <= ' ' || character.is_whitespace() && !is_path;
         Some(Self {
             key,
             name: name.to_owned(),
             spelling: spelling.to_owned(),
             has_prefix,
-            text: text.trim().to_owned(),
+            text: text.trim_matches(is_blank).to_owned(),
             origin: origin.clone(),
         })
     }
@@ -357,6 +362,21 @@ impl RawSetting {
             ValueFormat::Path if Path::new(text).is_relative() && !text.starts_with("./") => {
                 warnings.push(format!(
                     "{origin}: {key}={text} is a relative path: write ./{text} if you intend this"
+                ));
+            }
+            ValueFormat::FourLetterWords => {
+                for word in find_unknown_words(text) {
+                    warnings.push(format!(
+                        "{origin}: {word:?} in {key} is no four-letter word and allows nothing: \
+                         write the words in lower case, with commas, and without quotes or a \
+                         comment"
+                    ));
+                }
+            }
+            ValueFormat::SuperDigest if !DigestAlgorithm::is_possible_identity(text) => {
+                warnings.push(format!(
+                    "{origin}: no login can match {key}: it needs the hash of the password, which \
+                     zk digest prints"
                 ));
             }
             _ => {}

@@ -163,7 +163,7 @@ fn defaults_match_the_code_of_apache_and_not_its_sample_file() {
     assert_eq!(config.storage.pre_alloc_bytes, Some(64 << 20));
     assert_eq!(config.storage.log_file_bytes_max, None);
     assert_eq!(config.core.snapshot_txns, 100_000);
-    assert_eq!(config.core.snapshot_log_limit.bytes(0), Some(4 << 30));
+    assert_eq!(config.core.snapshot_log_bytes_max, Some(4 << 30));
     assert_eq!(config.storage.commit_log_count, 500);
     assert!(config.core.close_session_paths && config.core.digest);
     assert!(config.storage.snapshot_has_last_zxid && !config.storage.trusts_empty_snapshot);
@@ -205,7 +205,7 @@ fn each_value_is_in_its_field() {
     assert_eq!(config.core.snapshot_txns, 1000);
     assert_eq!(config.storage.pre_alloc_bytes, Some(1 << 20));
     assert_eq!(config.storage.log_file_bytes_max, NonZeroU64::new(2 << 20));
-    assert_eq!(config.core.snapshot_log_limit.bytes(0), None);
+    assert_eq!(config.core.snapshot_log_bytes_max, None);
     assert_eq!(config.storage.fsync_warning_threshold.as_millis(), 20);
     assert!(!config.storage.is_purge_enabled);
     assert!(config.core.skip_acl && !config.storage.force_sync);
@@ -302,5 +302,7 @@ fn the_effective_configuration_hides_secrets_and_is_valid_json() {
     assert_eq!(first["origin"], "zoo.cfg:1");
     let warning = "zoo.cfg:6: javax.net.ssl.keyStorePassword has no effect: this server does not \
                    run in a JVM";
-    assert_eq!(json["warnings"][0], warning);
+    assert_eq!(json["warnings"][1], warning);
+    let unusable_digest = json["warnings"][0].as_str().unwrap();
+    assert!(unusable_digest.starts_with("zoo.cfg:3: no login can match"));
 }

@@ -8,9 +8,9 @@ use zk_proto::Zxid;
 use super::policy::{CopyUsage, DeletableFiles, SpaceNeed, SpaceUsage, choose_deletions};
 use super::volumes::{VolumeBytes, Volumes};
 use crate::directories::DataDirectories;
+use crate::disk_space::purge::ObsoleteFiles;
+use crate::disk_space::space_reclaimer::{delete_purged_files, purged_files};
 use crate::log::next_log::{next_log_path, remove_next_log};
-use crate::purge::ObsoleteFiles;
-use crate::space_reclaimer::{delete_purged_files, purged_files};
 use crate::{IoError, QuarantinedCopy, names};
 
 /// The directories and short files of a copy, and the rest of its last blocks. With a small tree,
@@ -122,12 +122,15 @@ fn measure_snapshots(volumes: &Volumes, files: &ObsoleteFiles) -> Vec<(Zxid, Vol
 /// Uses only names and lengths, so a corrupt copy cannot prevent a deletion.
 fn measure_copy(volumes: &Volumes, copy: &QuarantinedCopy) -> CopyUsage {
     let mut snapshots = measure_snapshots(volumes, &ObsoleteFiles::of_copy(copy));
-    if snapshots.is_empty() {
-        let logs = copy.files.iter().map(|(path, bytes)| (&**path, *bytes));
-        snapshots.push((Zxid::ZERO, volumes.sum(logs)));
-    }
-    if let Some((_, last_state)) = snapshots.first_mut() {
-        *last_state = *last_state + volumes.blocks(BLOCKS_PER_COPY);
+    let has_snapshot = !snapshots.is_empty();
+    // These files stay until the whole copy is deleted.
+    let other_files = copy.files.iter();
+    let other_files = other_files.filter(|(path, _)| !has_snapshot || names::is_hidden(path));
+    let other_bytes = volumes.sum(other_files.map(|(path, bytes)| (&**path, *bytes)));
+    let other_bytes = other_bytes + volumes.blocks(BLOCKS_PER_COPY);
+    match snapshots.first_mut() {
+        Some((_, last_state)) => *last_state = *last_state + other_bytes,
+        None => snapshots.push((Zxid::ZERO, other_bytes)),
     }
     CopyUsage {
         id: copy.id(),

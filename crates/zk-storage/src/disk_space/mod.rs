@@ -7,8 +7,13 @@
 //! | When | Free space that the rule assumes | Function |
 //! |---|---|---|
 //! | regularly, and after each snapshot | what the volume reports | [`limit_spare_files`] |
+//! | a snapshot begins | as much less as the snapshot takes | [`make_room_for_snapshot`] |
 //! | a write has found the volume full | none | [`retry_if_full`] |
 //! | a start finds the volume almost full | none | [`make_room_for_start`] |
+//!
+//! A write that still does not fit takes the space of the retained snapshots, except for the
+//! newest. The log finally takes that of the snapshot that is being written. So the server stops
+//! only if its newest snapshot and the log after it fill the disk.
 //!
 //! A failed write also covers a quota, which the volume does not report. An optional snapshot
 //! frees no space: see [`has_room_for_optional_snapshot`].
@@ -17,6 +22,9 @@
 
 mod inventory;
 mod policy;
+pub(crate) mod purge;
+pub(crate) mod space_reclaimer;
+mod state;
 mod volumes;
 
 use std::io;
@@ -26,18 +34,23 @@ use std::path::{Path, PathBuf};
 use zk_proto::Zxid;
 
 use crate::directories::DataDirectories;
-use crate::purge::find_intact_snapshot;
+use crate::disk_space::purge::find_intact_snapshot;
 use crate::quarantine::{CopyId, QuarantineReason};
-use crate::recover::remove_partial_snapshots;
+use crate::recovery::remove_partial_snapshots;
 use crate::{IoError, IoOp, names};
 pub(crate) use inventory::FileInventory;
 use policy::SPARE_SHARE_DIVISOR;
 pub(crate) use policy::{SPARE_SNAPSHOTS_MAX, SpaceNeed};
+pub(crate) use state::SpaceState;
+use volumes::VolumeRole;
 
 /// A volume is low on space if less than one part in this many would be free without spare files.
 const LOW_SPACE_DIVISOR: u64 = 5;
 /// A start, and the installation of a complete snapshot, write less than this.
 const SMALL_FILES_BYTES_MAX: u64 = 1 << 20;
+/// A log file ends when it has one part in this many of its volume. A purge deletes only whole
+/// files, and keeps the one in which a snapshot ends.
+const LOG_FILE_SHARE_DIVISOR: u64 = 32;
 
 /// The space on a volume of the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,41 +64,47 @@ pub struct VolumeReport {
     pub is_low: bool,
 }
 
+/// The volume with the logs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogVolume {
+    /// `u64::MAX` if the volume reports no size.
+    pub size_bytes: u64,
+    /// Whether the snapshots are on this volume too.
+    pub has_snapshots: bool,
+}
+
 /// The data that needs space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SpaceUser {
-    /// Transactions or a small file.
-    Other,
-    /// The next snapshot of this history. It will take the place of the oldest retained one.
+    /// Transactions, or a small file such as an epoch.
+    Log,
+    /// The small files that a start may write.
+    Start,
+    /// The next snapshot of this history.
     OwnSnapshot,
     /// A snapshot of this history that is worth less than any existing file.
     OptionalSnapshot,
-    /// A leader's snapshot. The history that it replaces can shrink to its newest snapshot.
+    /// A leader's snapshot.
     LeaderSnapshot,
 }
 
 impl SpaceUser {
-    /// How many snapshots must stay if the space does not suffice otherwise.
-    fn snapshots_min(self, retained: NonZeroUsize) -> NonZeroUsize {
-        match self {
-            Self::Other | Self::OptionalSnapshot => retained,
-            Self::OwnSnapshot => NonZeroUsize::new(retained.get() - 1).unwrap_or(retained),
-            Self::LeaderSnapshot => NonZeroUsize::MIN,
-        }
+    const fn may_displace_retained_snapshots(self) -> bool {
+        matches!(self, Self::Log | Self::OwnSnapshot | Self::LeaderSnapshot)
     }
 }
 
 /// Removes the spare files that exceed their share. The history must not change meanwhile.
 pub(crate) fn limit_spare_files(dirs: &DataDirectories) -> Result<Vec<VolumeReport>, IoError> {
-    let mut deletions = dirs.space_deletions();
+    let mut space = dirs.lock_space();
     let kept = dirs.config.retained_snapshots.zip(verified_zxid(dirs));
     let inventory = FileInventory::list(dirs, kept)?;
     let (volumes, available) = (&inventory.volumes, inventory.usage.available());
     let snapshot_bytes = dirs.recovery_files.snapshot_bytes();
     // The server takes a snapshot when the log is as long as the last one.
     let needed = volumes.sum([&dirs.snap_dir, &dirs.log_dir].map(|dir| (&**dir, snapshot_bytes)));
-    let reports = volumes.iter().map(|(volume, dir, space)| {
-        let size = space.size_bytes();
+    let reports = volumes.iter().map(|(volume, dir, disk)| {
+        let size = disk.size_bytes();
         VolumeReport {
             dir: dir.to_owned(),
             available_bytes: available.on(volume),
@@ -94,13 +113,26 @@ pub(crate) fn limit_spare_files(dirs: &DataDirectories) -> Result<Vec<VolumeRepo
     });
     let reports = reports.collect();
     let deleted = inventory.delete_for(SpaceNeed::SpareShare)?;
-    *deletions += u64::from(!deleted.is_empty());
+    space.deletion_count += u64::from(!deleted.is_empty());
     Ok(reports)
 }
 
-/// The size of the volume with the logs.
-pub(crate) fn log_disk_bytes(dirs: &DataDirectories) -> Result<u64, IoError> {
-    Ok(volumes::measure(dirs, &dirs.log_dir)?.size_bytes())
+pub(crate) fn measure_log_volume(dirs: &DataDirectories) -> Result<LogVolume, IoError> {
+    let logs = volumes::measure(dirs, &dirs.log_dir)?;
+    Ok(LogVolume {
+        size_bytes: logs.size_bytes(),
+        has_snapshots: logs.device == volumes::measure(dirs, &dirs.snap_dir)?.device,
+    })
+}
+
+/// The length after which a log file ends, so that a purge can free most of the log. If the
+/// directory cannot be measured, the checks after the next write report the cause.
+pub(crate) fn log_file_bytes_max(dirs: &DataDirectories) -> u64 {
+    let space = volumes::measure(dirs, &dirs.log_dir);
+    let share = space.map_or(u64::MAX, |space| {
+        space.size_bytes() / LOG_FILE_SHARE_DIVISOR
+    });
+    share.max(SMALL_FILES_BYTES_MAX)
 }
 
 /// The bytes by which snapshots and logs of these lengths exceed the part of their volumes that
@@ -139,11 +171,12 @@ pub(crate) fn retry_if_full<T>(
         if user == SpaceUser::OptionalSnapshot {
             return Err(error);
         }
-        let mut deletions = dirs.space_deletions();
-        match free_volume(dirs, &error.path, user, verified_zxid(dirs)) {
-            Ok(true) => *deletions += 1,
+        let mut space = dirs.lock_space();
+        match free_volume(dirs, &mut space, &error.path, user, verified_zxid(dirs)) {
+            Ok(true) => {}
             // Another thread may have deleted files after the write failed.
-            Ok(false) if seen_deletions != *deletions => {}
+            Ok(false) if seen_deletions != space.deletion_count => {}
+            Ok(false) if user == SpaceUser::OwnSnapshot => return Err(error),
             Ok(false) => {
                 tracing::error!(
                     path = %error.path.display(),
@@ -159,8 +192,27 @@ pub(crate) fn retry_if_full<T>(
                 return Err(error);
             }
         }
-        seen_deletions = *deletions;
+        seen_deletions = space.deletion_count;
     }
+}
+
+/// Frees the space for a snapshot of `bytes`. If the snapshot would not fit beside the newest one
+/// and its logs, this deletes nothing and returns `false`.
+pub(crate) fn make_room_for_snapshot(dirs: &DataDirectories, bytes: u64) -> Result<bool, IoError> {
+    let dir = &dirs.snap_dir;
+    if volumes::measure(dirs, dir)?.free_bytes >= bytes {
+        return Ok(true);
+    }
+    let mut space = dirs.lock_space();
+    let only_newest = dirs.config.retained_snapshots.map(|_| NonZeroUsize::MIN);
+    let inventory = FileInventory::list(dirs, only_newest.zip(verified_zxid(dirs)))?;
+    if inventory.usage.available().on(VolumeRole::Data) < bytes {
+        return Ok(false);
+    }
+    let find_verified_zxid = || Ok(verified_zxid(dirs));
+    let user = SpaceUser::OwnSnapshot;
+    free_until(dirs, &mut space, dir, bytes, user, find_verified_zxid)?;
+    Ok(true)
 }
 
 /// Whether a snapshot of `bytes` fits without costing an older one. The oldest retained snapshot
@@ -196,7 +248,7 @@ pub(crate) fn make_room_for_start(dirs: &DataDirectories) {
     if let Err(error) = remove_snapshot_that_did_not_fit(dirs) {
         tracing::warn!(%error, "cannot free space on a full disk");
     }
-    make_room_for_small_files(dirs, SpaceUser::Other, || {
+    make_room_for_small_files(dirs, SpaceUser::Start, || {
         let intact = find_intact_snapshot(&*dirs.fs, &dirs.snap_dir)?;
         Ok(intact.map(|(snapshot, _)| snapshot.zxid))
     });
@@ -228,41 +280,64 @@ fn make_room_for_small_files(
     user: SpaceUser,
     find_verified_zxid: impl Fn() -> Result<Option<Zxid>, IoError>,
 ) {
-    let make_room = |dir: &Path| {
-        let _deletions = dirs.space_deletions();
-        while volumes::measure(dirs, dir)?.free_bytes < SMALL_FILES_BYTES_MAX {
-            let has_freed = free_volume(dirs, dir, user, find_verified_zxid()?)?;
-            if !has_freed {
-                break;
-            }
-        }
-        Ok::<_, IoError>(())
-    };
     for dir in [&dirs.snap_dir, &dirs.log_dir] {
-        if let Err(error) = make_room(dir) {
+        let space = &mut dirs.lock_space();
+        let bytes = SMALL_FILES_BYTES_MAX;
+        if let Err(error) = free_until(dirs, space, dir, bytes, user, &find_verified_zxid) {
             tracing::warn!(%error, "cannot free space on a full disk");
         }
     }
 }
 
+/// Deletes files until the volume of `dir` has `bytes` free, or `user` may delete nothing more.
+fn free_until(
+    dirs: &DataDirectories,
+    space: &mut SpaceState,
+    dir: &Path,
+    bytes: u64,
+    user: SpaceUser,
+    find_verified_zxid: impl Fn() -> Result<Option<Zxid>, IoError>,
+) -> Result<(), IoError> {
+    while volumes::measure(dirs, dir)?.free_bytes < bytes {
+        let has_freed = free_volume(dirs, space, dir, user, find_verified_zxid()?)?;
+        if !has_freed {
+            break;
+        }
+    }
+    Ok(())
+}
+
 /// Deletes the least valuable group of files on the volume of `path`, and returns whether there was
-/// one. The groups are: purged files, the zeros for the next log, spare files, and the snapshots
-/// that `user` would displace.
+/// one. The groups are: purged files, the zeros for the next log, spare files, each retained
+/// snapshot but the newest, and the snapshot that is being written.
 fn free_volume(
     dirs: &DataDirectories,
+    space: &mut SpaceState,
     path: &Path,
     user: SpaceUser,
     verified_zxid: Option<Zxid>,
 ) -> Result<bool, IoError> {
-    let retained = dirs.config.retained_snapshots;
-    for retained in [retained, retained.map(|count| user.snapshots_min(count))] {
+    let volume = volumes::Volumes::measure(dirs)?.volume_of(path);
+    let mut retained = dirs.config.retained_snapshots;
+    loop {
         let inventory = FileInventory::list(dirs, retained.zip(verified_zxid))?;
-        let need = SpaceNeed::FullVolume(inventory.volumes.volume_of(path));
-        let deleted = inventory.delete_for(need)?;
+        let deleted = inventory.delete_for(SpaceNeed::FullVolume(volume))?;
         if !deleted.is_empty() {
-            tracing::warn!(path = %path.display(), "the disk is full; deleting spare files");
+            tracing::warn!(path = %path.display(), "the disk is full; deleting old files");
+            space.deletion_count += 1;
             return Ok(true);
         }
+        let Some(count) = retained.filter(|_| user.may_displace_retained_snapshots()) else {
+            break;
+        };
+        let snapshot_count = names::list_snapshots(&*dirs.fs, &dirs.snap_dir)?.len();
+        retained = NonZeroUsize::new(count.get().min(snapshot_count).saturating_sub(1));
+        if retained.is_none() {
+            break;
+        }
+    }
+    if user == SpaceUser::Log && volume == VolumeRole::Data {
+        return space.discard_unfinished_snapshot(dirs);
     }
     Ok(false)
 }

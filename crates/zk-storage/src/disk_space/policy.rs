@@ -4,7 +4,7 @@ use zk_proto::Zxid;
 
 use super::volumes::{VolumeBytes, VolumeRole};
 use crate::QuarantineKind;
-use crate::purge::RetentionStart;
+use crate::disk_space::purge::RetentionStart;
 use crate::quarantine::CopyId;
 
 /// Spare files take at most one part in this many of the space that would be free without them.

@@ -1,9 +1,13 @@
 //! The file system calls that storage needs.
 
+pub mod atomic;
 mod dry_run;
+pub(crate) mod file_identity;
 #[cfg(any(test, feature = "simulated-disk"))]
 pub mod memory;
 mod real;
+pub(crate) mod stream;
+pub(crate) mod writable;
 
 use std::any::Any;
 use std::fmt;

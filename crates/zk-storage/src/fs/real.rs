@@ -304,7 +304,9 @@ impl File for RealFile {
     fn allocate(&self, end: u64) -> io::Result<()> {
         // On macOS, each call would allocate `end` more bytes after the end of the file.
         #[cfg(target_os = "linux")]
-        match rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, end) {
+        match rustix::io::retry_on_intr(|| {
+            rustix::fs::fallocate(&self.0, rustix::fs::FallocateFlags::empty(), 0, end)
+        }) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => {}
             result => return Ok(result?),
         }

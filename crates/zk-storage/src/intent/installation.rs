@@ -25,7 +25,8 @@ use crate::error::IoContext;
 use crate::log::flushed_mark::{FlushedMark, MarkFile, read_committed_zxid};
 use crate::log::milestones::{HistoryMilestones, decode_optional_header, encode_optional_header};
 use crate::quarantine::{self, CopyId, QuarantineReason};
-use crate::{IoError, IoOp, QuarantineKind, RecoverError, atomic, history_files, names};
+use crate::replication::history_files;
+use crate::{IoError, IoOp, QuarantineKind, RecoverError, atomic, names};
 
 /// The content of the directories after a snapshot has replaced the history.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +38,29 @@ pub(crate) struct Installation {
     pub(super) committed_zxid: Zxid,
     /// The copy that receives the old files. `None` if they are redundant.
     pub(super) copy: Option<CopyId>,
-    pub(super) member_files: MemberFiles,
+    /// `None` leaves these files as they are.
+    pub(super) member_files: Option<MemberFiles>,
+}
+
+/// The fields of an installation in an intent. Version 1 has any of these layouts, and only the
+/// length of the file shows which.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum InstallationLayout {
+    /// Long zxid, the optional header, long committed zxid, bool has copy, the copy if there is
+    /// one, member files.
+    Complete,
+    /// The same without the optional header.
+    WithoutHeader,
+    /// Long zxid, two unused longs, long number of the copy, long kind of the copy or 0.
+    WithoutMemberFiles,
+}
+
+impl InstallationLayout {
+    pub(super) const ALL: [Self; 3] = [
+        Self::Complete,
+        Self::WithoutHeader,
+        Self::WithoutMemberFiles,
+    ];
 }
 
 /// Replaces the history by the snapshot of `zxid`, which is synced under its partial name. Returns
@@ -66,7 +89,7 @@ pub(crate) fn install_snapshot(
         snapshot_txn,
         committed_zxid,
         copy,
-        member_files,
+        member_files: Some(member_files),
     });
     let snapshots = names::list_snapshots(&*dirs.fs, &dirs.snap_dir)?;
     let logs = names::list_logs(&*dirs.fs, &dirs.log_dir)?;
@@ -97,7 +120,8 @@ impl Installation {
         }
         intent.check_listed(dirs, &snapshots, &logs)?;
 
-        if self.member_files.history.is_incomplete {
+        let member_files = self.member_files.as_ref();
+        if member_files.is_some_and(|files| files.history.is_incomplete) {
             history_files::mark_incomplete(dirs)?;
         }
         if !is_renamed {
@@ -117,7 +141,9 @@ impl Installation {
             }
         }
 
-        self.member_files.write(dirs)?;
+        if let Some(files) = member_files {
+            files.write(dirs)?;
+        }
         let (mut mark_file, _) = MarkFile::open(&*dirs.fs, &dirs.log_dir)?;
         mark_file.milestones = HistoryMilestones {
             committed_zxid: self.committed_zxid,
@@ -139,14 +165,19 @@ impl Installation {
         let same_name = dirs.exists(&snapshot)?.then_some(snapshot);
         quarantine::move_files(dirs, copy, &dirs.snap_dir, same_name)
     }
-}
 
-/// Layout: long zxid, the optional header, long committed zxid, bool has copy, the copy if there is
-/// one, member files.
-impl Record for Installation {
-    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+    pub(super) fn decode(
+        reader: &mut Reader<'_>,
+        layout: InstallationLayout,
+    ) -> Result<Self, DecodeError> {
         let zxid = Zxid(reader.i64()?);
-        let snapshot_txn = decode_optional_header(reader)?;
+        let snapshot_txn = match layout {
+            InstallationLayout::Complete => decode_optional_header(reader)?,
+            InstallationLayout::WithoutHeader => None,
+            InstallationLayout::WithoutMemberFiles => {
+                return Self::decode_without_member_files(zxid, reader);
+            }
+        };
         let committed_zxid = Zxid(reader.i64()?);
         let copy = reader.bool()?.then(|| CopyId::decode(reader));
         Ok(Self {
@@ -154,11 +185,30 @@ impl Record for Installation {
             snapshot_txn,
             committed_zxid,
             copy: copy.transpose()?,
-            member_files: MemberFiles::decode(reader)?,
+            member_files: Some(MemberFiles::decode(reader)?),
         })
     }
 
-    fn encode(&self, out: &mut impl Writer) {
+    fn decode_without_member_files(
+        zxid: Zxid,
+        reader: &mut Reader<'_>,
+    ) -> Result<Self, DecodeError> {
+        let _unused = [reader.i64()?, reader.i64()?];
+        let number = u32::try_from(reader.i64()?).ok();
+        let kind = QuarantineKind::from_number(reader.i64()?);
+        Ok(Self {
+            zxid,
+            snapshot_txn: None,
+            committed_zxid: Zxid::ZERO,
+            copy: number
+                .zip(kind)
+                .map(|(number, kind)| CopyId { number, kind }),
+            member_files: None,
+        })
+    }
+
+    /// Writes [`InstallationLayout::Complete`].
+    pub(super) fn encode(&self, out: &mut impl Writer) {
         out.put_long(self.zxid.0);
         encode_optional_header(self.snapshot_txn, out);
         out.put_long(self.committed_zxid.0);
@@ -166,6 +216,8 @@ impl Record for Installation {
         if let Some(copy) = self.copy {
             copy.encode(out);
         }
-        self.member_files.encode(out);
+        let member_files = self.member_files.as_ref();
+        let member_files = member_files.expect("only a decoded intent lacks the member files");
+        member_files.encode(out);
     }
 }

@@ -4,8 +4,9 @@ use zk_proto::quorum::{HistoryStatus, HistoryTag};
 use zk_proto::{DecodeError, Reader, Record, Writer};
 
 use crate::directories::DataDirectories;
-use crate::epochs::{read_epoch_file, write_epoch_file};
-use crate::{EpochError, IoError, atomic, history_files, names};
+use crate::replication::epochs::{read_epoch_file, write_epoch_file};
+use crate::replication::history_files;
+use crate::{EpochError, IoError, atomic, names};
 
 /// Stands for "no epoch file".
 const NO_EPOCH: i64 = -1;

@@ -8,6 +8,8 @@
 //! files  = int n, (long zxid, long bytes)[n]
 //! ```
 //!
+//! Version 1 differs only in the installation: see [`InstallationLayout`].
+//!
 //! The server writes the file when all data for the change is on disk, and removes it after the
 //! last step. If a start finds the file, it completes the change. The file lists all files to
 //! remove. If the directory contains other files, another server wrote them in the meantime, and
@@ -25,12 +27,12 @@ use zk_proto::{DecodeError, Reader, Record, Writer, Zxid};
 
 use crate::directories::DataDirectories;
 use crate::error::IoContext;
-use crate::format_versions::FileFormat;
+use crate::fs::stream::{INITIAL_CHECKSUM, extend_checksum};
 use crate::names::DataFile;
-use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
+use crate::recovery::format_versions::FileFormat;
 use crate::{IoError, IoOp, OpenMode, RecoverError, atomic, names};
-use installation::Installation;
 pub(crate) use installation::install_snapshot;
+use installation::{Installation, InstallationLayout};
 pub(crate) use member_files::MemberFiles;
 pub(crate) use truncation::{LastKeptLog, Truncation};
 
@@ -155,7 +157,7 @@ impl ChangeIntent {
         out
     }
 
-    /// Verifies the checksum first. So [`DecodeError::BadValue`] shows the format of another
+    /// Verifies the checksum first. So [`DecodeError::BadValue`] shows the format of a later
     /// version, and never corruption.
     fn decode(content: &[u8]) -> Result<Self, DecodeError> {
         let mut body = Bytes::copy_from_slice(content);
@@ -170,26 +172,38 @@ impl ChangeIntent {
             });
         }
         let mut reader = Reader::new(&body);
-        let change = match (reader.i32()?, reader.i32()?, reader.i32()?) {
-            (MAGIC, VERSION, TRUNCATE_TAG) => {
-                HistoryChange::Truncate(Truncation::decode(&mut reader)?)
-            }
-            (MAGIC, VERSION, INSTALL_TAG) => {
-                HistoryChange::Install(Installation::decode(&mut reader)?)
-            }
-            (MAGIC, VERSION, AWAIT_RESTORE_TAG) => HistoryChange::AwaitRestore,
-            (_, _, kind) => {
-                return Err(DecodeError::BadValue {
-                    what: "intent",
-                    seen: i64::from(kind),
-                });
-            }
+        let (magic, version) = (reader.i32()?, reader.i32()?);
+        let layouts = match (magic, version) {
+            (MAGIC, VERSION) => &[InstallationLayout::Complete][..],
+            (MAGIC, 1) => &InstallationLayout::ALL,
+            _ => &[],
         };
-        Ok(Self {
-            change,
-            snapshots_to_remove: ListedFiles::decode(&mut reader)?,
-            logs_to_remove: ListedFiles::decode(&mut reader)?,
+        let content = body.slice(reader.position()..);
+        let intent = layouts
+            .iter()
+            .find_map(|&layout| Self::decode_as(&content, layout));
+        intent.ok_or(DecodeError::BadValue {
+            what: "intent of version",
+            seen: version.into(),
         })
+    }
+
+    /// Reads the bytes between the version and the checksum. Returns `None` unless they have
+    /// exactly this layout.
+    fn decode_as(content: &Bytes, layout: InstallationLayout) -> Option<Self> {
+        let mut reader = Reader::new(content);
+        let change = match reader.i32().ok()? {
+            TRUNCATE_TAG => HistoryChange::Truncate(Truncation::decode(&mut reader).ok()?),
+            INSTALL_TAG => HistoryChange::Install(Installation::decode(&mut reader, layout).ok()?),
+            AWAIT_RESTORE_TAG => HistoryChange::AwaitRestore,
+            _ => return None,
+        };
+        let intent = Self {
+            change,
+            snapshots_to_remove: ListedFiles::decode(&mut reader).ok()?,
+            logs_to_remove: ListedFiles::decode(&mut reader).ok()?,
+        };
+        (reader.position() == content.len()).then_some(intent)
     }
 }
 
@@ -352,7 +366,7 @@ mod tests {
                 snapshot_txn: None,
                 committed_zxid: Zxid::ZERO,
                 copy: None,
-                member_files: MemberFiles::default(),
+                member_files: Some(MemberFiles::default()),
             }),
             HistoryChange::Install(Installation {
                 zxid,
@@ -368,14 +382,14 @@ mod tests {
                     number: 7,
                     kind: QuarantineKind::Committed,
                 }),
-                member_files: MemberFiles {
+                member_files: Some(MemberFiles {
                     accepted_epoch: Some(u32::MAX),
                     current_epoch: Some(0),
                     history: HistoryStatus {
                         is_incomplete: true,
                         tag: Some(tag),
                     },
-                },
+                }),
             }),
             HistoryChange::AwaitRestore,
         ];
@@ -388,14 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn an_intent_is_read_back() {
-        for intent in sample_intents() {
-            assert_eq!(ChangeIntent::decode(&intent.encode()).unwrap(), intent);
-        }
-    }
-
-    #[test]
-    fn each_kind_of_change_matches_its_golden_file() {
+    fn each_kind_of_change_matches_its_golden_file_and_is_read_in_each_version() {
         let names = [
             "truncation-without-log",
             "truncation-of-whole-logs",
@@ -406,7 +413,30 @@ mod tests {
         ];
         for (name, intent) in names.into_iter().zip(sample_intents()) {
             FORMAT.assert_golden(name, &intent.encode());
+            for version in 1..=VERSION {
+                let read = ChangeIntent::decode(&FORMAT.read_golden(version, name));
+                assert_eq!(read.as_ref(), Ok(&intent), "version {version}, {name}");
+            }
         }
+    }
+
+    #[test]
+    fn each_shorter_layout_of_an_installation_gives_all_that_it_contains() {
+        let read = |name| ChangeIntent::decode(&FORMAT.read_golden(1, name)).unwrap();
+        let [_, _, _, without_options, mut intent, _] = sample_intents();
+        assert_eq!(read("intent"), without_options);
+
+        let HistoryChange::Install(mut installation) = intent.change else {
+            panic!("the sample is an installation");
+        };
+        installation.snapshot_txn = None;
+        intent.change = HistoryChange::Install(installation.clone());
+        assert_eq!(read("installation-without-header"), intent);
+
+        installation.committed_zxid = Zxid::ZERO;
+        installation.member_files = None;
+        intent.change = HistoryChange::Install(installation);
+        assert_eq!(read("installation-without-member-files"), intent);
     }
 
     #[test]

@@ -5,8 +5,8 @@ use zk_proto::{DecodeError, Reader, Record, Writer, Zxid};
 use super::{ChangeIntent, remove_files, unlisted_file_error};
 use crate::directories::DataDirectories;
 use crate::error::IoContext;
+use crate::fs::writable::open_writable;
 use crate::log::flushed_mark::{FlushedMark, MarkFile};
-use crate::writable::open_writable;
 use crate::{IoOp, RecoverError, names};
 
 /// Stands for "no log".

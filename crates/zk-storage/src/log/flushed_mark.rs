@@ -1,16 +1,6 @@
 //! The flushed mark: how far the newest log is known to be on disk.
 //!
-//! ```text
-//! file `flushed` = slot 0, slot 1                     2 × 512 bytes
-//! slot           = int "ZKFL", int 3, long sequence, long log, long offset, long zxid,
-//!                  long inode, long born, long Adler-32 of the 56 bytes before,
-//!                  milestones, long Adler-32 of all bytes before, zeros
-//! log            = first zxid of the log's name; without a log, the zxid of the snapshot
-//! offset, zxid   = end and zxid of the newest flushed transaction
-//! inode, born    = identity of the file `flushed` itself while a server runs; zeros after an
-//!                  orderly stop
-//! milestones     = see `milestones.rs`; zeros here and in their checksum mean that none are known
-//! ```
+//! The file `flushed` has two [slots](super::mark_slot) of 512 bytes.
 //!
 //! After every flush, the writer overwrites the older slot, without a sync. If the process dies,
 //! the mark is exact. If the machine loses power, an older mark may be left, which is still a lower
@@ -23,33 +13,17 @@
 
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
-use zk_proto::{Reader, Writer, Zxid};
+use zk_proto::Zxid;
 
+use super::mark_slot::{MarkSlot, NO_FILE_ID};
 use super::milestones::HistoryMilestones;
 use crate::error::IoContext;
-use crate::file_identity::{is_file_at_path, read_file_id};
-use crate::format_versions::FileFormat;
-use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
-use crate::writable::open_writable;
+use crate::fs::file_identity::{is_file_at_path, read_file_id};
+use crate::fs::writable::open_writable;
 use crate::{File, FileId, FileSystem, IoError, IoOp, OpenMode, SECTOR_BYTES, atomic, names};
 
-pub(crate) const FORMAT: FileFormat = FileFormat {
-    file_name: names::FLUSHED_MARK_FILE,
-    version: VERSION,
-    find_unknown_version,
-};
-
-const MAGIC: i32 = i32::from_be_bytes(*b"ZKFL");
-const VERSION: i32 = 3;
-const CHECKSUMMED_BYTES: usize = 56;
 const SLOT_COUNT: u64 = 2;
 const FILE_BYTES: usize = 2 * SECTOR_BYTES;
-/// Stands for "no file" in a slot.
-const NO_FILE_ID: FileId = FileId {
-    inode: 0,
-    created_ns: 0,
-};
 
 /// The position up to which the newest log is known to be on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -325,30 +299,6 @@ pub(crate) fn is_mark_corrupt(fs: &dyn FileSystem, dir: &Path) -> Result<bool, I
     Ok(newest.is_none() && is_written)
 }
 
-/// The version of a slot, if it differs from ours. The slot's checksum or the other slot must
-/// confirm it, because a flipped bit also changes the version.
-fn find_unknown_version(content: &[u8]) -> Option<i32> {
-    let other_version = |slot: &[u8]| {
-        let version = slot.strip_prefix(&MAGIC.to_be_bytes())?.first_chunk()?;
-        Some(i32::from_be_bytes(*version)).filter(|&version| version > 0 && version != VERSION)
-    };
-    let has_right_checksum = |slot: &[u8]| {
-        slot.split_at_checked(CHECKSUMMED_BYTES)
-            .is_some_and(|(head, rest)| {
-                let sum = extend_checksum(INITIAL_CHECKSUM, head);
-                rest.starts_with(&i64::from(sum).to_be_bytes())
-            })
-    };
-    let (first, second) = content.split_at(content.len().min(SECTOR_BYTES));
-    [(first, second), (second, first)]
-        .into_iter()
-        .find_map(|(slot, other)| {
-            other_version(slot).filter(|&version| {
-                has_right_checksum(slot) || other_version(other) == Some(version)
-            })
-        })
-}
-
 fn read_file(fs: &dyn FileSystem, dir: &Path) -> Result<(Option<MarkSlot>, bool), IoError> {
     let path = dir.join(names::FLUSHED_MARK_FILE);
     if !fs.exists(&path).context(IoOp::Exists, &path)? {
@@ -356,15 +306,6 @@ fn read_file(fs: &dyn FileSystem, dir: &Path) -> Result<(Option<MarkSlot>, bool)
     }
     let file = fs.open(&path, OpenMode::Read).context(IoOp::Open, &path)?;
     read_slots(&*file, &path)
-}
-
-#[derive(Debug)]
-struct MarkSlot {
-    sequence: u64,
-    mark: FlushedMark,
-    /// The file to which a running server wrote this slot. `None` after an orderly stop.
-    file: Option<FileId>,
-    milestones: HistoryMilestones,
 }
 
 /// Returns the newest intact slot, and whether any slot contains data.
@@ -384,67 +325,8 @@ fn read_slots(file: &dyn File, path: &Path) -> Result<(Option<MarkSlot>, bool), 
     Ok((newest, is_written))
 }
 
-impl MarkSlot {
-    #[expect(
-        clippy::cast_possible_wrap,
-        reason = "lengths and sequences stay below i64::MAX, and an id is read back unchanged"
-    )]
-    fn encode(&self) -> Vec<u8> {
-        let FlushedMark { log, offset, zxid } = self.mark;
-        let file = self.file.unwrap_or(NO_FILE_ID);
-        let mut slot = Vec::with_capacity(SECTOR_BYTES);
-        slot.put_int(MAGIC);
-        slot.put_int(VERSION);
-        slot.put_long(self.sequence as i64);
-        slot.put_long(log.0);
-        slot.put_long(offset as i64);
-        slot.put_long(zxid.0);
-        slot.put_long(file.inode as i64);
-        slot.put_long(file.created_ns as i64);
-        let sum = extend_checksum(INITIAL_CHECKSUM, &slot);
-        slot.put_long(i64::from(sum));
-        self.milestones.encode(&mut slot);
-        let sum = extend_checksum(INITIAL_CHECKSUM, &slot);
-        slot.put_long(i64::from(sum));
-        slot.resize(SECTOR_BYTES, 0);
-        slot
-    }
-
-    fn decode(slot: &[u8]) -> Option<Self> {
-        let sum = extend_checksum(INITIAL_CHECKSUM, slot.get(..CHECKSUMMED_BYTES)?);
-        let slot = Bytes::copy_from_slice(slot);
-        let mut reader = Reader::new(&slot);
-        if reader.i32().ok()? != MAGIC || reader.i32().ok()? != VERSION {
-            return None;
-        }
-        let sequence = u64::try_from(reader.i64().ok()?).ok()?;
-        let log = Zxid(reader.i64().ok()?);
-        let offset = u64::try_from(reader.i64().ok()?).ok()?;
-        let zxid = Zxid(reader.i64().ok()?);
-        let file = FileId {
-            inode: reader.i64().ok()?.cast_unsigned(),
-            created_ns: reader.i64().ok()?.cast_unsigned(),
-        };
-        if reader.i64().ok()? != i64::from(sum) {
-            return None;
-        }
-        let milestones = HistoryMilestones::decode(&mut reader).ok()?;
-        let sum = extend_checksum(INITIAL_CHECKSUM, slot.get(..reader.position())?);
-        let seen = reader.i64().ok()?;
-        let is_blank = seen == 0 && milestones == HistoryMilestones::default();
-        (seen == i64::from(sum) || is_blank).then_some(Self {
-            sequence,
-            mark: FlushedMark { log, offset, zxid },
-            file: Some(file).filter(|&file| file != NO_FILE_ID),
-            milestones,
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use zk_proto::{OpCode, SessionId, TxnHeader, Xid};
-
     use super::*;
     use crate::memory::MemoryFileSystem;
 
@@ -459,48 +341,6 @@ mod tests {
             log: Zxid(1),
             offset: 16 + n.unsigned_abs(),
             zxid: Zxid(n),
-        }
-    }
-
-    #[test]
-    fn the_slots_match_their_golden_file() {
-        let stopped = MarkSlot {
-            sequence: 9,
-            mark: FlushedMark {
-                log: Zxid(0x2_0000_0001),
-                offset: 1234,
-                zxid: Zxid(0x2_0000_0007),
-            },
-            file: None,
-            milestones: HistoryMilestones {
-                committed_zxid: Zxid(0x2_0000_0006),
-                gapless_after: Zxid(0x1_0000_0002),
-                epoch_ends: vec![Zxid(0x1_0000_000b)],
-                snapshot_txn: None,
-            },
-        };
-        let running = MarkSlot {
-            sequence: 8,
-            mark: stopped.mark,
-            file: Some(FileId {
-                inode: 21,
-                created_ns: 22,
-            }),
-            milestones: HistoryMilestones {
-                snapshot_txn: Some(TxnHeader {
-                    session: SessionId(0x11),
-                    cxid: Xid(0x12),
-                    zxid: Zxid(0x1_0000_0009),
-                    time_ms: 0x13,
-                    op: OpCode::SET_DATA,
-                }),
-                ..stopped.milestones.clone()
-            },
-        };
-        let slots = [running.encode(), stopped.encode()];
-        FORMAT.assert_golden("flushed", &slots.concat());
-        for slot in slots {
-            assert_eq!(MarkSlot::decode(&slot).unwrap().encode(), slot);
         }
     }
 

@@ -26,7 +26,31 @@ pub(crate) struct HistoryMilestones {
     pub(crate) snapshot_txn: Option<TxnHeader>,
 }
 
+/// The fields of the milestones in a slot. Only version 2 has the incomplete layouts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum MilestonesLayout {
+    Complete,
+    WithoutHeader,
+    WithoutHeaderAndGaplessZxid,
+}
+
+impl MilestonesLayout {
+    pub(super) const ALL: [Self; 3] = [
+        Self::Complete,
+        Self::WithoutHeader,
+        Self::WithoutHeaderAndGaplessZxid,
+    ];
+}
+
 impl HistoryMilestones {
+    /// The milestones of a history about which nothing is known up to `zxid`.
+    pub(super) fn unknown_until(zxid: Zxid) -> Self {
+        Self {
+            gapless_after: zxid,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn push_epoch_end(&mut self, zxid: Zxid) {
         if self.epoch_ends.len() >= EPOCH_ENDS_MAX {
             self.epoch_ends.remove(0);
@@ -59,13 +83,22 @@ impl HistoryMilestones {
         encode_optional_header(self.snapshot_txn, out);
     }
 
-    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        Ok(Self {
-            committed_zxid: Zxid(reader.i64()?),
-            gapless_after: Zxid(reader.i64()?),
-            epoch_ends: reader.vec(size_of::<i64>(), |reader| reader.i64().map(Zxid))?,
-            snapshot_txn: decode_optional_header(reader)?,
-        })
+    /// `flushed_zxid` is the transaction in the same slot.
+    pub(super) fn decode(
+        reader: &mut Reader<'_>,
+        layout: MilestonesLayout,
+        flushed_zxid: Zxid,
+    ) -> Result<Self, DecodeError> {
+        let mut milestones = Self::unknown_until(flushed_zxid);
+        milestones.committed_zxid = Zxid(reader.i64()?);
+        if layout != MilestonesLayout::WithoutHeaderAndGaplessZxid {
+            milestones.gapless_after = Zxid(reader.i64()?);
+        }
+        milestones.epoch_ends = reader.vec(size_of::<i64>(), |reader| reader.i64().map(Zxid))?;
+        if layout == MilestonesLayout::Complete {
+            milestones.snapshot_txn = decode_optional_header(reader)?;
+        }
+        Ok(milestones)
     }
 }
 

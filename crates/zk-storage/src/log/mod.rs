@@ -1,6 +1,7 @@
 //! The transaction log. Each file is named `log.HEX` after its first transaction.
 
 pub(crate) mod flushed_mark;
+pub(crate) mod mark_slot;
 pub(crate) mod milestones;
 pub(crate) mod next_log;
 pub(crate) mod positions;

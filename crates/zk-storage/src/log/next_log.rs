@@ -50,8 +50,8 @@ impl LogPreparer {
             return Ok(());
         };
         // The count lets another write try again, if it has failed because of these zeros.
-        let mut deletions = self.dirs.space_deletions();
-        *deletions += 1;
+        let mut space = self.dirs.lock_space();
+        space.deletion_count += 1;
         remove_next_log(&self.dirs)?;
         if is_out_of_space(&error.source) {
             Ok(())

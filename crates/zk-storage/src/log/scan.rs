@@ -21,7 +21,7 @@
 //!
 //! Complete entries of the same batch can follow a tear, if the disk wrote their sectors. They were
 //! not acknowledged, because the server acknowledges nothing of an incomplete batch.
-//! [`crate::recover`] limits how far they may reach. It also uses the flushed mark,
+//! [`crate::recovery`] limits how far they may reach. It also uses the flushed mark,
 //! which proves what was acknowledged.
 //!
 //! The shape cannot distinguish these cases from a tear:
@@ -41,7 +41,7 @@ use zk_proto::{
 
 use super::is_successor;
 use crate::error::IoContext;
-use crate::stream::{ByteStream, INITIAL_CHECKSUM, extend_checksum};
+use crate::fs::stream::{ByteStream, INITIAL_CHECKSUM, extend_checksum};
 use crate::{FileSystem, IoError, IoOp, SECTOR_BYTES};
 
 const ENTRY_PREFIX_BYTES: usize = 12;

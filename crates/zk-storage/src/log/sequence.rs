@@ -6,7 +6,7 @@ use super::scan::{LogScanner, ScannedEntry, ScannedPart};
 use super::{decode_record, is_successor};
 use crate::directories::DataDirectories;
 use crate::names::DataFile;
-use crate::recover::{check_older_log_end, checked_entry_zxid, conflict_error, corrupt_log_error};
+use crate::recovery::{check_older_log_end, checked_entry_zxid, conflict_error, corrupt_log_error};
 use crate::{FileSystem, IoError, RecoverError};
 
 /// The index of the oldest log that a reader of `zxid` and all later transactions needs. `logs` are

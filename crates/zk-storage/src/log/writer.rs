@@ -1,6 +1,7 @@
 //! Appending transactions to the log.
 
 use std::io;
+use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -11,9 +12,9 @@ use super::next_log::{FREE_SPACE_DIVISOR, ReadyLog, ZeroedFile};
 use super::positions::LogPosition;
 use super::{BATCH_BYTES_MAX, is_successor};
 use crate::directories::DataDirectories;
-use crate::disk_space::{SpaceUser, is_out_of_space, retry_if_full};
+use crate::disk_space::{SpaceUser, is_out_of_space, log_file_bytes_max, retry_if_full};
 use crate::error::IoContext;
-use crate::file_identity::{is_file_at_path, proves_loss, read_file_id};
+use crate::fs::file_identity::{is_file_at_path, proves_loss, read_file_id};
 use crate::{File, FileId, FileSystem, IoError, IoOp, LogError, OpenMode, names};
 
 /// A log file grows when less than this is left of its allocated space, as in Apache's server
@@ -100,6 +101,8 @@ struct CurrentFile {
     allocated_bytes: u64,
     /// The file began as this many synced zeros.
     zeroed_bytes: u64,
+    /// The file ends with the batch that exceeds this length.
+    bytes_max: u64,
 }
 
 impl LogWriter {
@@ -339,7 +342,7 @@ impl LogWriter {
             return Ok(());
         }
         let copy = || self.mark.move_to_copy(fs, &self.dirs.log_dir);
-        match retry_if_full(&self.dirs, SpaceUser::Other, copy) {
+        match retry_if_full(&self.dirs, SpaceUser::Log, copy) {
             Ok(()) => self.check_and_finish_current_file(),
             // The directory is read-only, and the open files still work.
             Err(error) if error.op == IoOp::Create => self.tolerate_failed_check(Err(error.into())),
@@ -392,7 +395,7 @@ impl LogWriter {
         let bytes = with_header.as_deref().unwrap_or(&batch.entries);
         current.reserve(bytes.len() as u64, &self.dirs)?;
         let offset = current.end_offset;
-        retry_if_full(&self.dirs, SpaceUser::Other, || {
+        retry_if_full(&self.dirs, SpaceUser::Log, || {
             let written = current.file.write_all_at(bytes, offset);
             written.context(IoOp::Write, &current.path)
         })?;
@@ -429,8 +432,7 @@ impl LogWriter {
             // With half as much again, each log can be longer than the one before it.
             self.earned_zero_bytes += bytes.len() as u64 * 3 / 2;
         }
-        let limit = self.dirs.config.txn_log_size_limit_bytes;
-        let is_full = limit.is_some_and(|limit| current.end_offset > limit.get());
+        let is_full = current.end_offset > current.bytes_max;
         self.current_file = Some(current);
         if is_full {
             self.finish_current_file()?;
@@ -510,12 +512,14 @@ impl LogWriter {
     ) -> Result<CurrentFile, IoError> {
         let (file, zeroed_bytes) = match zeroed {
             Some(ZeroedFile { file, bytes }) => (file, bytes),
-            None => retry_if_full(&self.dirs, SpaceUser::Other, || {
+            None => retry_if_full(&self.dirs, SpaceUser::Log, || {
                 let created = self.dirs.fs.open(&path, OpenMode::CreateNew);
                 Ok((created.context(IoOp::Create, &path)?, 0))
             })?,
         };
         let id = read_file_id(&*file, &path)?;
+        let configured_max = self.dirs.config.txn_log_size_limit_bytes;
+        let configured_max = configured_max.map_or(u64::MAX, NonZeroU64::get);
         Ok(CurrentFile {
             path,
             file,
@@ -525,6 +529,7 @@ impl LogWriter {
             tail: None,
             allocated_bytes: zeroed_bytes,
             zeroed_bytes,
+            bytes_max: configured_max.min(log_file_bytes_max(&self.dirs)),
         })
     }
 

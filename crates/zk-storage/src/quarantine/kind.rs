@@ -39,6 +39,11 @@ impl QuarantineKind {
         Self::Overwritten,
     ];
 
+    /// The kind that an intent stores as `number`.
+    pub(crate) fn from_number(number: i64) -> Option<Self> {
+        Self::ALL.into_iter().find(|&kind| kind as i64 == number)
+    }
+
     /// Whether the server keeps such a copy even if its disk is full. It deletes only the copies
     /// that ordinary synchronizations leave.
     #[must_use]
@@ -119,14 +124,11 @@ impl CopyId {
 impl Record for CopyId {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let number = reader.i32()?.cast_unsigned();
-        let seen = reader.i32()?;
-        let kind = QuarantineKind::ALL
-            .into_iter()
-            .find(|&kind| kind as i32 == seen)
-            .ok_or(DecodeError::BadValue {
-                what: "kind of a quarantined copy",
-                seen: seen.into(),
-            })?;
+        let seen = reader.i32()?.into();
+        let kind = QuarantineKind::from_number(seen).ok_or(DecodeError::BadValue {
+            what: "kind of a quarantined copy",
+            seen,
+        })?;
         Ok(Self { number, kind })
     }
 

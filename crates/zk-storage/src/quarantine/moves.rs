@@ -6,7 +6,8 @@ use super::{CopyId, QuarantineReason};
 use crate::directories::DataDirectories;
 use crate::disk_space::create_copy;
 use crate::error::IoContext;
-use crate::{IoError, IoOp, atomic, history_files, names};
+use crate::replication::history_files;
+use crate::{IoError, IoOp, atomic, names};
 
 /// The small files that say which history a member has.
 const MEMBER_FILES: [&str; 3] = [
@@ -28,7 +29,7 @@ pub(crate) fn move_files(
     for path in files {
         let mut target = target_dir.join(path.file_name().unwrap_or_default());
         while dirs.exists(&target)? {
-            target.as_mut_os_string().push("~");
+            target.as_mut_os_string().push(names::HIDDEN_SUFFIX);
         }
         dirs.fs
             .rename(&path, &target)

@@ -33,7 +33,8 @@ pub struct QuarantinedCopy {
     pub data_dir: PathBuf,
     /// The copy's `dataLogDir`. Its subdirectory `version-2` has the logs.
     pub data_log_dir: PathBuf,
-    /// The snapshots and then the logs, oldest first, with their lengths in bytes.
+    /// The snapshots and then the logs, oldest first, with their lengths in bytes. Those whose
+    /// names end in `~` come last.
     pub files: Vec<(PathBuf, u64)>,
 }
 
@@ -156,7 +157,7 @@ impl QuarantineStore {
         for snapshot in names::list_snapshots(&*self.fs, &dir)? {
             if snapshot.zxid > base {
                 let mut hidden = snapshot.path.clone();
-                hidden.as_mut_os_string().push("~");
+                hidden.as_mut_os_string().push(names::HIDDEN_SUFFIX);
                 let renamed = self.fs.rename(&snapshot.path, &hidden);
                 renamed.context(IoOp::Rename, &snapshot.path)?;
                 atomic::sync_dir(&*self.fs, &dir)?;
@@ -179,6 +180,11 @@ impl QuarantineStore {
         if !self.exists(&data_log_dir)? && self.exists(&snap_dir)? {
             files.extend(names::list_logs(&*self.fs, &snap_dir)?);
             data_log_dir = id.root_in(&self.snap_dir);
+        }
+        for dir in BTreeSet::from([snap_dir, log_dir]) {
+            if self.exists(&dir)? {
+                files.extend(names::list_hidden_files(&*self.fs, &dir)?);
+            }
         }
         Ok(QuarantinedCopy {
             number: id.number,

@@ -8,9 +8,10 @@ use rustix::io::Errno;
 use zk_proto::quorum::HistoryStage;
 
 use crate::directories::DataDirectories;
-use crate::epochs::read_epoch_file;
 use crate::log::flushed_mark::{is_mark_corrupt, read_mark};
-use crate::{IoError, IoOp, RecoverError, atomic, history_files, names};
+use crate::replication::epochs::read_epoch_file;
+use crate::replication::history_files;
+use crate::{IoError, IoOp, RecoverError, atomic, names};
 
 /// The magic numbers of logs and snapshots. The version of the format follows them.
 const FILE_MAGICS: [&[u8]; 2] = [b"ZKLG", b"ZKSN"];

@@ -21,9 +21,10 @@ use zk_proto::quorum::HistoryStage;
 
 use crate::directories::DataDirectories;
 use crate::log::flushed_mark::MarkFile;
+use crate::replication::history_files;
 use crate::{
     EpochFiles, RecoverError, RecoveredFrom, RecoveredStorage, RecoveryReport, RecoverySink,
-    Storage, history_files, intent,
+    Storage, intent,
 };
 pub(crate) use pending::PendingRepair;
 

@@ -6,10 +6,11 @@ use zk_proto::quorum::HistoryStatus;
 use super::READ_ATTEMPTS;
 use crate::directories::DataDirectories;
 use crate::disk_space::{FileInventory, SpaceNeed};
-use crate::epochs::read_epoch_file;
 use crate::intent::{self, MemberFiles};
 use crate::quarantine::QuarantineReason;
-use crate::{EpochError, QuarantineKind, RecoverError, history_files, names};
+use crate::replication::epochs::read_epoch_file;
+use crate::replication::history_files;
+use crate::{EpochError, QuarantineKind, RecoverError, names};
 
 /// The content of the directories after the repair.
 #[derive(Debug)]

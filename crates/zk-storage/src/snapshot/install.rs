@@ -16,7 +16,7 @@ use crate::disk_space::{self, SpaceUser};
 use crate::intent::MemberFiles;
 use crate::log::flushed_mark::{MarkFile, read_committed_zxid};
 use crate::quarantine::{CommittedWrites, QuarantineReason};
-use crate::recover::{record_recovery_files, remove_partial_snapshots};
+use crate::recovery::{record_recovery_files, remove_partial_snapshots};
 use crate::{
     InstallError, IoError, QuarantineKind, QuarantinedCopy, RecoverError, RecoveredFrom,
     RecoveredStorage, RecoveryReport, RecoverySink, Storage, intent, names,

@@ -1,6 +1,7 @@
 //! Snapshots. Each file is named `snapshot.HEX` after its newest transaction.
 
 mod body;
+pub(crate) mod compression;
 mod install;
 mod reader;
 mod rescue;
@@ -16,7 +17,7 @@ pub use writer::{SnapshotFile, SnapshotSource, SnapshotStore};
 
 use zk_proto::{Record, TxnDigest, Writer, Zxid};
 
-use crate::stream::extend_checksum;
+use crate::fs::stream::extend_checksum;
 
 /// The data after the body of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

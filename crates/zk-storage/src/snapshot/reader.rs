@@ -9,9 +9,9 @@ use zk_proto::{
 
 use super::body::{BodyDecoder, DecodeProgress};
 use super::{CHECKSUM_SEAL_BYTES, DIGEST_BYTES, SnapshotTrailer, TERMINATOR_PATH, ZXID_BYTES};
-use crate::compression::Compression;
 use crate::error::IoContext;
-use crate::stream::ByteStream;
+use crate::fs::stream::ByteStream;
+use crate::snapshot::compression::Compression;
 use crate::{FileSystem, IoError, IoOp, OpenMode, SinkError};
 
 /// The end of every complete snapshot: the string "/".

@@ -6,7 +6,7 @@ use zk_proto::quorum::SNAPSHOT_SIGNATURE;
 use zk_proto::{Record, SnapshotHeader, Writer};
 
 use super::{SnapshotSource, SnapshotTrailer, body};
-use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
+use crate::fs::stream::{INITIAL_CHECKSUM, extend_checksum};
 
 /// Number of bytes that are encoded before they are sent.
 const CHUNK_BYTES: usize = 64 << 10;

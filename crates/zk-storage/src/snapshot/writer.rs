@@ -1,6 +1,7 @@
 //! Writing and purging snapshots.
 
 use std::convert::Infallible;
+use std::io;
 use std::num::NonZeroUsize;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -10,15 +11,15 @@ use zk_proto::{Acl, Record, SnapshotHeader, SnapshotNode, SnapshotSession, TxnDi
 
 use super::{SnapshotReadError, SnapshotTrailer, body, encode_snapshot_file};
 use crate::directories::DataDirectories;
+use crate::disk_space::purge::RetentionStart;
 use crate::disk_space::{
     self, FileInventory, SpaceNeed, SpaceUser, is_out_of_space, retry_if_full,
 };
 use crate::error::IoContext;
-use crate::purge::RetentionStart;
-use crate::stream::{INITIAL_CHECKSUM, extend_checksum};
+use crate::fs::stream::{INITIAL_CHECKSUM, extend_checksum};
 use crate::{
-    File, FileSystem, IoError, IoOp, OpenMode, SnapshotError, VolumeReport, atomic, names,
-    read_snapshot,
+    File, FileSystem, IoError, IoOp, LogVolume, OpenMode, SnapshotError, VolumeReport, atomic,
+    names, read_snapshot,
 };
 
 /// Number of bytes that are encoded before they are written.
@@ -84,6 +85,24 @@ impl SnapshotStore {
         self.dirs
     }
 
+    /// Deletes old files until a snapshot of `bytes` fits. Only the newest snapshot must stay.
+    ///
+    /// # Errors
+    /// [`SnapshotError::NoSpace`] if that would not suffice. Then nothing is deleted.
+    pub fn make_room(&mut self, bytes: u64) -> Result<(), SnapshotError> {
+        // The server cannot skip its first snapshot, so no estimate may refuse that one.
+        if self.verified_zxid.is_none() || self.dirs.pending_repair().is_some() {
+            return Ok(());
+        }
+        match disk_space::make_room_for_snapshot(&self.dirs, bytes) {
+            Ok(true) => {}
+            Ok(false) => return Err(self.no_space_error()),
+            // The snapshot may fit anyway, and otherwise its write reports that.
+            Err(error) => tracing::warn!(%error, "cannot free space for a snapshot"),
+        }
+        Ok(())
+    }
+
     /// Writes a snapshot that contains exactly the transactions up to `zxid`. `digest` is the
     /// digest of the tree, if the server computes it. Apache's servers of 3.8 and 3.9 can read the
     /// file. Those of 3.8 ignore the last trailer.
@@ -93,7 +112,8 @@ impl SnapshotStore {
     /// [repair](crate::Storage::recover_or_quarantine).
     ///
     /// `is_wanted` is called before each piece is written. If it returns `false`, the snapshot is
-    /// cancelled. Reading back cannot be cancelled.
+    /// cancelled. Reading back cannot be cancelled. If the log finds the disk full meanwhile, it
+    /// takes the space of the snapshot, and this fails with [`SnapshotError::NoSpace`].
     ///
     /// # Errors
     /// [`SnapshotError`]. The temporary file is removed, now or by the next start. The caller can
@@ -124,7 +144,7 @@ impl SnapshotStore {
             return Ok(None);
         }
         match self.write_as(SpaceUser::OptionalSnapshot, source, zxid, digest, &|| true) {
-            Err(SnapshotError::Io(error)) if is_out_of_space(&error.source) => Ok(None),
+            Err(SnapshotError::NoSpace { .. }) => Ok(None),
             written => written.map(Some),
         }
     }
@@ -152,20 +172,10 @@ impl SnapshotStore {
             });
         }
         let partial = self.dirs.snap_dir.join(names::partial_snapshot_name(zxid));
-        let result = self.write_partial_file(user, source, zxid, digest, is_wanted);
-        let bytes = match result {
-            Ok(bytes) => bytes,
-            Err(error) => {
-                if let Err(left) = self.dirs.remove_file(&partial) {
-                    tracing::warn!("cannot remove an unfinished snapshot: {left}");
-                }
-                return Err(error);
-            }
-        };
-        let file = SnapshotFile { path, zxid, bytes };
-        self.dirs
-            .recovery_files
-            .publish_snapshot(&*self.dirs.fs, &partial, &file)?;
+        self.dirs.lock_space().unfinished_snapshot = Some(partial.clone());
+        let written = self.write_partial_file(user, source, zxid, digest, is_wanted);
+        let written = written.map(|bytes| SnapshotFile { path, zxid, bytes });
+        let file = self.publish_or_discard(&partial, written)?;
         self.dirs.sync_dir(&self.dirs.snap_dir)?;
         if self.verified_zxid.is_none() {
             self.dirs.remove_initialize_file()?;
@@ -173,6 +183,47 @@ impl SnapshotStore {
         self.verified_zxid = self.verified_zxid.max(Some(zxid));
         self.dirs.set_has_snapshot();
         Ok(file)
+    }
+
+    /// Gives a written snapshot its final name, unless the log has taken its space.
+    fn publish_or_discard(
+        &self,
+        partial: &Path,
+        written: Result<SnapshotFile, SnapshotError>,
+    ) -> Result<SnapshotFile, SnapshotError> {
+        let dirs = &self.dirs;
+        let mut space = dirs.lock_space();
+        if space.unfinished_snapshot.is_none() {
+            // The log may have come before the creation of the file.
+            atomic::remove_if_exists(&*dirs.fs, partial)?;
+            return Err(self.no_space_error());
+        }
+        match written {
+            Ok(file) => {
+                space.unfinished_snapshot = None;
+                space.deletion_count += 1;
+                dirs.recovery_files
+                    .publish_snapshot(&*dirs.fs, partial, &file)?;
+                Ok(file)
+            }
+            Err(error) => {
+                if let Err(left) = space.discard_unfinished_snapshot(dirs) {
+                    tracing::warn!("cannot remove an unfinished snapshot: {left}");
+                }
+                let is_full =
+                    matches!(&error, SnapshotError::Io(io) if is_out_of_space(&io.source));
+                Err(if is_full {
+                    self.no_space_error()
+                } else {
+                    error
+                })
+            }
+        }
+    }
+
+    fn no_space_error(&self) -> SnapshotError {
+        let dir = self.dirs.snap_dir.clone();
+        SnapshotError::NoSpace { dir }
     }
 
     /// Writes and syncs a snapshot under its partial name. Returns its length.
@@ -218,7 +269,7 @@ impl SnapshotStore {
         let Some(verified_zxid) = self.verified_zxid else {
             return Ok(Vec::new());
         };
-        let _deletions = self.dirs.space_deletions();
+        let _space = self.dirs.lock_space();
         let start = match kept_since_ms {
             Some(time_ms) => RetentionStart::find(&self.dirs, time_ms)?,
             None => RetentionStart::InHistory(verified_zxid),
@@ -245,12 +296,12 @@ impl SnapshotStore {
         self.dirs.recovery_files.snapshot_bytes()
     }
 
-    /// The size of the disk with the logs. `u64::MAX` if it reports none.
+    /// Measures the disk with the logs.
     ///
     /// # Errors
     /// [`IoError`].
-    pub fn log_disk_bytes(&self) -> Result<u64, IoError> {
-        disk_space::log_disk_bytes(&self.dirs)
+    pub fn measure_log_volume(&self) -> Result<LogVolume, IoError> {
+        disk_space::measure_log_volume(&self.dirs)
     }
 
     /// The bytes by which snapshots and logs of these total lengths exceed four fifths of their
@@ -288,6 +339,8 @@ struct ExpectedContent {
 pub(super) struct SnapshotFileWriter {
     dirs: Arc<DataDirectories>,
     user: SpaceUser,
+    /// Whether the log can take the space of this file.
+    yields_to_log: bool,
     path: PathBuf,
     file: Box<dyn File>,
     written_bytes: u64,
@@ -303,6 +356,7 @@ impl SnapshotFileWriter {
         path: &Path,
         user: SpaceUser,
     ) -> Result<Self, IoError> {
+        let yields_to_log = dirs.lock_space().unfinished_snapshot.is_some();
         atomic::remove_if_exists(&*dirs.fs, path)?;
         let file = retry_if_full(dirs, user, || {
             let created = dirs.fs.open(path, OpenMode::CreateNew);
@@ -311,6 +365,7 @@ impl SnapshotFileWriter {
         let mut output = Self {
             dirs: Arc::clone(dirs),
             user,
+            yields_to_log,
             path: path.to_owned(),
             file,
             written_bytes: 0,
@@ -325,21 +380,28 @@ impl SnapshotFileWriter {
     pub(super) fn write_chunk(&mut self, bytes: &[u8]) -> Result<(), IoError> {
         self.checksum = extend_checksum(self.checksum, bytes);
         retry_if_full(&self.dirs, self.user, || {
-            let written = self.file.write_all_at(bytes, self.written_bytes);
-            written.context(IoOp::Write, &self.path)
+            self.write_at_end(bytes).context(IoOp::Write, &self.path)
         })?;
         self.written_bytes += bytes.len() as u64;
-        let unsynced_bytes_max = match self.user {
-            SpaceUser::LeaderSnapshot => UNSYNCED_RECEIVED_BYTES_MAX,
-            SpaceUser::OwnSnapshot | SpaceUser::OptionalSnapshot | SpaceUser::Other => {
-                UNSYNCED_BYTES_MAX
-            }
+        let unsynced_bytes_max = if self.user == SpaceUser::LeaderSnapshot {
+            UNSYNCED_RECEIVED_BYTES_MAX
+        } else {
+            UNSYNCED_BYTES_MAX
         };
         if self.written_bytes - self.synced_bytes >= unsynced_bytes_max {
             self.file.sync_data().context(IoOp::Sync, &self.path)?;
             self.synced_bytes = self.written_bytes;
         }
         Ok(())
+    }
+
+    /// The lock keeps this write from taking back space that the log has just freed.
+    fn write_at_end(&self, bytes: &[u8]) -> io::Result<()> {
+        let space = self.dirs.lock_space();
+        if self.yields_to_log && space.unfinished_snapshot.is_none() {
+            return Err(io::Error::other("the log has taken its space"));
+        }
+        self.file.write_all_at(bytes, self.written_bytes)
     }
 
     /// Writes the trailers, syncs the file, and reads it back. Returns its length.

@@ -128,7 +128,9 @@ fn a_restart_makes_data_durable_that_was_only_in_the_page_cache() {
 fn a_failed_snapshot_does_not_affect_the_log_or_older_snapshots() {
     for fault in [DiskFault::DeviceError, DiskFault::NoSpace] {
         for call in 0.. {
-            let (disk, mut server) = StorageServer::on_empty_disk();
+            // A process that has written a snapshot would retry, and the fault occurs only once.
+            let disk = initialized_disk();
+            let mut server = StorageServer::start(&disk);
             server.append_batch(3, 10).unwrap();
             disk.fail_at_call(disk.call_count() + call, fault);
             match server.try_write_snapshot() {
@@ -137,6 +139,7 @@ fn a_failed_snapshot_does_not_affect_the_log_or_older_snapshots() {
                     break;
                 }
                 Err(SnapshotError::Io(error)) => assert_names_file_and_cause(&error, fault),
+                Err(SnapshotError::NoSpace { .. }) => assert_eq!(fault, DiskFault::NoSpace),
                 Err(error) => panic!("{error}"),
             }
             server.append_batch(1, 10).unwrap();

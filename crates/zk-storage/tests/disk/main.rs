@@ -50,7 +50,7 @@ mod restore;
 mod round_trip;
 mod space;
 mod spare_files;
-#[expect(unreachable_pub, reason = "the library of tests/fuzz exports it")]
+#[expect(unreachable_pub, reason = "the library of tools/fuzz exports it")]
 mod test_state;
 mod truncate;
 mod worker;

@@ -1,6 +1,7 @@
 //! Old snapshots, their logs and unprotected copies stay within a share of the disk, and give way
-//! to every write that needs their space. Protected copies and retained snapshots stay.
+//! to every write that needs their space. Protected copies and the newest snapshot stay.
 
+use std::cell::RefCell;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use zk_proto::{Record, Zxid};
 use zk_storage::QuarantineKind::{Committed, Replaced};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
-use zk_storage::{FileSystem, Storage, StorageConfig, StoredHistory};
+use zk_storage::{FileSystem, SnapshotError, Storage, StorageConfig, StoredHistory};
 
 use crate::common::{
     EPOCH_1, EPOCH_5, StorageServer, TestState, config_with_preallocation, data_path,
@@ -66,7 +67,7 @@ fn disk_with_copies() -> MemoryFileSystem {
     disk
 }
 
-fn leave_free(disk: &MemoryFileSystem, bytes: usize) {
+pub(crate) fn leave_free(disk: &MemoryFileSystem, bytes: usize) {
     let length = |path: &Path| disk.content(path).unwrap().len();
     let used: usize = disk.paths().iter().map(|path| length(path)).sum();
     disk.set_capacity(Some((used + bytes) as u64));
@@ -100,11 +101,10 @@ fn a_purge_keeps_every_state_since_the_given_time() {
         assert_eq!(snapshots(&disk)[0], (hour - 1).clamp(0, 7), "hour {hour}");
         assert_every_snapshot_leads_to_the_end(&disk);
 
-        let history = stored_history(&disk);
-        let [oldest, newest] = history.restore_points().unwrap().unwrap();
+        let [[oldest, newest]] = stored_history(&disk).restore_ranges().unwrap()[..] else {
+            panic!("the history has a gap");
+        };
         assert!(oldest.time_ms <= since_ms.max(HOUR_MS));
-        assert_eq!(history.zxid_at(oldest.time_ms).unwrap(), Some(oldest.zxid));
-        assert_eq!(history.zxid_at(i64::MAX).unwrap(), Some(newest.zxid));
         assert_eq!(newest.zxid, Zxid(9));
     }
 }
@@ -206,19 +206,108 @@ fn a_quota_that_the_volume_does_not_report_frees_space_too() {
     assert_eq!(snapshots(&disk), [7, 8, 9]);
 }
 
-#[test]
-fn only_a_snapshot_takes_the_space_of_retained_snapshots() {
-    let full_disk = || {
-        let (disk, mut server) = server_with_ten_snapshots(config());
-        server.recovered.snapshots.purge(RETAINED, None).unwrap();
-        server.reclaim_space().unwrap();
-        leave_free(&disk, DATA_BYTES / 10);
-        (disk, server)
-    };
-    let (disk, mut server) = full_disk();
-    server.append_batch(1, DATA_BYTES).unwrap_err();
-    assert_eq!(snapshots(&disk), [7, 8, 9]);
+/// The retained snapshots 7 to 9 leave a tenth of a snapshot free.
+fn full_disk() -> (MemoryFileSystem, StorageServer) {
+    let (disk, mut server) = server_with_ten_snapshots(config());
+    server.recovered.snapshots.purge(RETAINED, None).unwrap();
+    server.reclaim_space().unwrap();
+    leave_free(&disk, DATA_BYTES / 10);
+    (disk, server)
+}
 
+#[test]
+fn the_log_takes_the_space_of_retained_snapshots_one_by_one_and_leaves_the_newest() {
+    let (disk, mut server) = full_disk();
+    for left in [&[8, 9][..], &[9]] {
+        server.append_batch(1, DATA_BYTES).unwrap();
+        assert_eq!(snapshots(&disk), left);
+    }
+    server.append_batch(1, DATA_BYTES).unwrap_err();
+    assert_eq!(snapshots(&disk), [9]);
+}
+
+#[test]
+fn a_snapshot_gets_only_the_room_that_it_needs_and_none_if_it_cannot_fit() {
+    let bytes = DATA_BYTES as u64;
+    for (needed_bytes, fits, left) in [
+        (bytes / 20, true, &[7, 8, 9][..]),
+        (bytes, true, &[8, 9]),
+        (2 * bytes, true, &[9]),
+        (3 * bytes, false, &[7, 8, 9]),
+    ] {
+        let (disk, mut server) = full_disk();
+        let room = server.recovered.snapshots.make_room(needed_bytes);
+        assert_eq!(room.is_ok(), fits, "{needed_bytes}");
+        assert_eq!(snapshots(&disk), left, "{needed_bytes}");
+    }
+}
+
+#[test]
+fn a_snapshot_that_turns_out_too_long_leaves_its_space_to_the_log() {
+    let (disk, mut server) = full_disk();
+    server.append([10]);
+    server.state.nodes[0].1 = vec![1; 3 * DATA_BYTES];
+    let error = server.try_write_snapshot().unwrap_err();
+    assert!(matches!(error, SnapshotError::NoSpace { .. }), "{error}");
+    server.append_batch(1, DATA_BYTES).unwrap();
+    server.lose_power(&disk);
+    assert_eq!(start(&disk).last_zxid(), 11);
+}
+
+#[test]
+fn the_log_takes_the_space_of_a_snapshot_that_is_being_written() {
+    const MIB: usize = 1 << 20;
+    let partial = data_path("partial.snapshot.0");
+    // The first write fits beside the snapshot.
+    for (log_bytes, is_written) in [(MIB / 4, true), (3 * MIB, false)] {
+        let disk = MemoryFileSystem::new();
+        let mut server = start(&disk);
+        server.write_snapshot();
+        leave_free(&disk, 4 * MIB);
+        for path in ["/a", "/b"] {
+            let data = vec![1; 3 * MIB / 2];
+            server.state.nodes.push((path.to_owned(), data, 0));
+        }
+        let log = RefCell::new(Some(&mut server.recovered.log));
+        let write_log_once = || {
+            let has_first_node = disk.content(&partial).unwrap().len() > MIB;
+            if let Some(log) = log.borrow_mut().take_if(|_| has_first_node) {
+                log.append(Zxid(1), &txn_record(1, log_bytes).to_bytes());
+                log.flush().unwrap();
+            }
+            true
+        };
+        let store = &mut server.recovered.snapshots;
+        match store.write(&server.state, Zxid(0), None, &write_log_once) {
+            Ok(_) => assert!(is_written),
+            Err(SnapshotError::NoSpace { .. }) => assert!(!is_written),
+            Err(error) => panic!("{error}"),
+        }
+        assert_eq!(disk.content(&partial), None);
+        server.lose_power(&disk);
+        assert_eq!(start(&disk).last_zxid(), 1);
+    }
+}
+
+#[test]
+fn a_snapshot_frees_all_but_a_small_part_of_a_long_log() {
+    const CAPACITY_BYTES: u64 = 64 << 20;
+    let disk = MemoryFileSystem::new();
+    disk.set_capacity(Some(CAPACITY_BYTES));
+    let mut server = start(&disk);
+    server.write_snapshot();
+    for _ in 0..20 {
+        server.append_batch(1, 1 << 20).unwrap();
+    }
+    let rest_bytes = CAPACITY_BYTES - server.write_snapshot().bytes;
+    let store = &mut server.recovered.snapshots;
+    store.make_room(rest_bytes - (3 << 20)).unwrap();
+    server.lose_power(&disk);
+    assert_eq!(start(&disk).last_zxid(), 20);
+}
+
+#[test]
+fn a_snapshot_takes_the_space_of_retained_snapshots() {
     let (disk, mut server) = full_disk();
     server.append([10]);
     server.write_snapshot();

@@ -1,4 +1,4 @@
-//! A small state with a history. The targets in `tests/fuzz` also use this file.
+//! A small state with a history. The targets in `tools/fuzz` also use this file.
 
 use std::ops::ControlFlow;
 

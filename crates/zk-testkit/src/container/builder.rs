@@ -4,6 +4,11 @@ use testcontainers::Image;
 
 use super::{Ensemble, Error, ZooKeeper};
 
+/// The super user that lets all clients change the members.
+pub(super) const SUPER_LOGIN: &str = "super:test";
+const SUPER_DIGEST_LINE: &str =
+    "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
+
 /// The settings of an [`Ensemble`]. Made by [`Ensemble::builder`].
 #[derive(Debug, Clone)]
 pub struct Builder {
@@ -52,6 +57,9 @@ impl Builder {
     }
 
     /// Adds a line to `zoo.cfg`, such as `reconfigEnabled=true`. It must not contain blanks.
+    ///
+    /// With that line, each client may call `reconfig`. If your lines or variables configure
+    /// authentication, such as a `superDigest`, only the super user may, as in production.
     #[must_use]
     pub fn config_line(mut self, line: &str) -> Self {
         self.config_lines.push(line.to_owned());
@@ -61,6 +69,7 @@ impl Builder {
     /// Sets an environment variable of the servers, such as `JVMFLAGS`.
     #[must_use]
     pub fn env(mut self, name: &str, value: &str) -> Self {
+        self.env.retain(|(earlier, _)| earlier != name);
         self.env.push((name.to_owned(), value.to_owned()));
         self
     }
@@ -68,9 +77,33 @@ impl Builder {
     /// Starts the ensemble, and returns when all servers serve clients.
     ///
     /// # Errors
-    /// [`Error::Docker`], [`Error::NoFreePort`], and [`Error::NotServing`] after a minute.
+    /// [`Error::Docker`], [`Error::NoFreePort`], [`Error::Exited`] if a server refuses its
+    /// settings, and [`Error::NotServing`] after a minute.
+    ///
+    /// # Cancel safety
+    /// Dropping the future removes the containers. That blocks for a few seconds.
     pub async fn start(self) -> Result<Ensemble, Error> {
         Ensemble::start(self).await
+    }
+
+    pub(super) fn opens_reconfig(&self) -> bool {
+        let variables = self.env.iter().map(|(_, value)| value);
+        let mut settings = self.config_lines.iter().chain(variables);
+        let has_reconfig = self
+            .config_lines
+            .iter()
+            .any(|line| line == "reconfigEnabled=true");
+        let replaces_lines = self.env.iter().any(|(name, _)| name == "ZOO_CFG_EXTRA");
+        has_reconfig
+            && !replaces_lines
+            && !settings.any(|text| text.to_lowercase().contains("auth"))
+    }
+
+    /// The value of `ZOO_CFG_EXTRA`.
+    pub(super) fn extra_config(&self) -> String {
+        let lines = self.config_lines.iter().map(String::as_str);
+        let super_user = self.opens_reconfig().then_some(SUPER_DIGEST_LINE);
+        Vec::from_iter(lines.chain(super_user)).join(" ")
     }
 }
 

@@ -4,12 +4,12 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 use testcontainers::bollard::models::PortBinding;
-use testcontainers::runners::AsyncRunner;
 use testcontainers::{GenericImage, ImageExt, TestcontainersError};
 use tokio::net::lookup_host;
 
+use super::Error;
 use super::builder::ImageName;
-use super::{ENSEMBLE_LABEL, Error};
+use super::network::Network;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum EngineHost {
@@ -22,15 +22,14 @@ pub(super) enum EngineHost {
 impl EngineHost {
     /// `testcontainers` reports the host only for an existing container, and a server needs the
     /// host before its creation. So this starts a container of `image` that exits at once.
-    pub(super) async fn detect(image: &ImageName, network_name: &str) -> Result<Self, Error> {
+    pub(super) async fn detect(image: &ImageName, network: &Network) -> Result<Self, Error> {
         let request = GenericImage::new(&image.name, &image.tag)
             .with_entrypoint("true")
-            .with_label(ENSEMBLE_LABEL, network_name)
             .with_host_config_modifier(|host| {
                 host.network_mode = Some("none".to_owned());
                 host.publish_all_ports = Some(false);
             });
-        let probe = request.start().await?;
+        let probe = network.start_container(request).await?;
         let name = probe.get_host().await?.to_string();
         probe.rm().await?;
 

@@ -6,18 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use testcontainers::bollard::query_parameters::RemoveContainerOptionsBuilder;
 use testcontainers::core::client::ClientError;
 use testcontainers::{ContainerRequest, Image, ImageExt, TestcontainersError};
 use tokio::time::{sleep, timeout};
-use zk_client::Client;
+use zk_client::{Acl, Client, RetryPolicy};
 
-use super::builder::ImageName;
+use super::builder::{ImageName, SUPER_LOGIN};
 use super::engine::EngineHost;
 use super::network::Network;
 use super::{Builder, Container, ENSEMBLE_LABEL, Error, POLL_INTERVAL, ZooKeeper};
 use crate::ReservedPort;
-use crate::raw::send_four_letter_word_async;
+use crate::raw::{AsyncRawClient, send_four_letter_word_async};
 
 /// Java servers take seconds to start, and longer on a busy machine.
 const SERVING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -52,7 +51,7 @@ impl Ensemble {
     pub(super) async fn start(settings: Builder) -> Result<Self, Error> {
         let network = Network::create(settings.tools_image.clone()).await?;
         let mut ensemble = Self {
-            engine_host: EngineHost::detect(&settings.image, &network.name).await?,
+            engine_host: EngineHost::detect(&settings.image, &network).await?,
             network: Arc::new(network),
             ports: BTreeMap::new(),
             servers: BTreeMap::new(),
@@ -69,7 +68,20 @@ impl Ensemble {
             ensemble.ports.insert(id, port);
         }
         ensemble.wait_until_serving(&ids).await?;
+        if ensemble.settings.opens_reconfig() {
+            ensemble.allow_reconfig_for_all().await?;
+        }
         Ok(ensemble)
+    }
+
+    /// Only the super user may change the members of a new ensemble.
+    async fn allow_reconfig_for_all(&self) -> Result<(), Error> {
+        let builder = Client::builder().servers(self.connect_string());
+        let zk = builder.auth("digest", SUPER_LOGIN).connect().await?;
+        let set_acl = zk.with_retry(RetryPolicy::default());
+        set_acl.set_acl("/zookeeper/config", [Acl::open()]).await?;
+        let _closed = zk.close(SRVR_TIMEOUT).await;
+        Ok(())
     }
 
     /// The ids of all servers, in ascending order.
@@ -143,7 +155,8 @@ impl Ensemble {
     /// Waits until these servers serve clients.
     ///
     /// # Errors
-    /// [`Error::NotServing`] after a minute.
+    /// [`Error::Exited`] as soon as one of their containers has ended. [`Error::NotServing`] after
+    /// a minute.
     ///
     /// # Panics
     /// If there is no server with one of the ids.
@@ -151,17 +164,31 @@ impl Ensemble {
         for &id in ids {
             let serving = async {
                 while self.role(id).await.is_none() {
+                    // This server may be waiting for one of the others.
+                    self.check_running(ids).await?;
                     sleep(POLL_INTERVAL).await;
                 }
+                Ok::<_, Error>(())
             };
-            if timeout(SERVING_TIMEOUT, serving).await.is_err() {
-                return Err(self.not_serving_error(id).await);
+            match timeout(SERVING_TIMEOUT, serving).await {
+                Ok(result) => result?,
+                Err(_) => return Err(self.not_serving_error(id).await),
             }
         }
         Ok(())
     }
 
-    /// Waits for a leader, and returns its id.
+    async fn check_running(&self, ids: &[u8]) -> Result<(), Error> {
+        for &server in ids {
+            if let Some(code) = self.server(server).exit_code().await? {
+                let log = self.server(server).log_tail().await;
+                return Err(Error::Exited { server, code, log });
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for a leader that has a quorum, and returns its id.
     ///
     /// # Errors
     /// [`Error::NotServing`] after a minute.
@@ -169,7 +196,8 @@ impl Ensemble {
         let leader = async {
             loop {
                 for id in self.ids() {
-                    if self.role(id).await.as_deref() == Some("leader") {
+                    if self.role(id).await.as_deref() == Some("leader") && self.can_commit(id).await
+                    {
                         return id;
                     }
                 }
@@ -182,6 +210,18 @@ impl Ensemble {
                 .not_serving_error(*self.ids().first().unwrap_or(&1))
                 .await),
         }
+    }
+
+    /// An isolated leader of Apache keeps its role until `syncLimit` has passed. A new session is a
+    /// transaction, so it proves a quorum.
+    async fn can_commit(&self, id: u8) -> bool {
+        let open_and_close = async {
+            AsyncRawClient::connect(self.address(id))
+                .await?
+                .close()
+                .await
+        };
+        matches!(timeout(SRVR_TIMEOUT, open_and_close).await, Ok(Ok(())))
     }
 
     /// Cuts all connections between a server and the other servers, in both directions. The test
@@ -214,7 +254,9 @@ impl Ensemble {
         join_all(heals).await.into_iter().collect()
     }
 
-    /// Stops a server, and starts another image on its data.
+    /// Stops a server, and starts another image on its data. Sessions survive the way from
+    /// `zk-server` to Apache's image only with the setting
+    /// `sessionPasswords.apacheCompatible=true`.
     ///
     /// # Errors
     /// [`Error::Docker`].
@@ -251,7 +293,7 @@ impl Ensemble {
 
     /// Starts one more server, and returns its id. It becomes a member when a client adds its
     /// [`server_line`](Self::server_line) with `reconfig`, which needs the setting
-    /// `reconfigEnabled=true`.
+    /// [`reconfigEnabled=true`](Builder::config_line).
     ///
     /// # Errors
     /// [`Error::Docker`] and [`Error::NoFreePort`].
@@ -345,7 +387,7 @@ impl Ensemble {
             .with_hostname(format!("zoo{id}"))
             .with_env_var("ZOO_MY_ID", id.to_string())
             .with_env_var("ZOO_SERVERS", server_lines.join(" "))
-            .with_env_var("ZOO_CFG_EXTRA", self.settings.config_lines.join(" "))
+            .with_env_var("ZOO_CFG_EXTRA", self.settings.extra_config())
             .with_env_var("ZOO_STANDALONE_ENABLED", "false")
             // All clients of the test process have the same address.
             .with_env_var("ZOO_MAX_CLIENT_CNXNS", "0")
@@ -360,20 +402,13 @@ host.port_bindings = Some(port_bindings.clone().into());
         }
         let container = Container::start_on_network(&self.network, request, fixed_address).await;
         if container.is_err() {
-            self.remove_failed_container(&container_name).await;
+            // The next attempt needs its address.
+            self.network.remove_container(&container_name).await?;
         }
         Ok(ServerContainer {
             container: container?,
             image: image.clone(),
         })
-    }
-
-    /// `testcontainers` leaves a container behind if the engine creates it but cannot start it.
-    async fn remove_failed_container(&self, name: &str) {
-        let options = RemoveContainerOptionsBuilder::new().force(true).v(true);
-        let docker = &self.network.docker;
-        // After other failures, there is no such container.
-        let _ = docker.remove_container(name, Some(options.build())).await;
     }
 
     async fn not_serving_error(&self, id: u8) -> Error {

@@ -9,12 +9,11 @@ use testcontainers::bollard::models::{
 };
 use testcontainers::core::WaitFor;
 use testcontainers::core::wait::ExitWaitStrategy;
-use testcontainers::runners::AsyncRunner;
 use testcontainers::{ContainerAsync, ContainerRequest, GenericImage, Image, ImageExt};
 use tokio::time::sleep;
 
 use super::network::Network;
-use super::{ENSEMBLE_LABEL, Error, POLL_INTERVAL, block_on_other_thread};
+use super::{Error, POLL_INTERVAL, block_on_other_thread};
 
 /// No network card has this address, so nothing receives the frames that are sent to it.
 const UNUSED_MAC_ADDRESS: &str = "02:00:00:00:00:00";
@@ -54,10 +53,7 @@ impl<I: Image> Container<I> {
     ) -> Result<Self, Error> {
         let request = request.with_network(&network.name);
         let container = Self {
-            inner: request
-                .with_label(ENSEMBLE_LABEL, &network.name)
-                .start()
-                .await?,
+            inner: network.start_container(request).await?,
             network: Arc::clone(network),
             fixed_address,
         };
@@ -169,7 +165,12 @@ impl<I: Image> Container<I> {
 
     /// Runs a shell command as root on the container's network interface. A second container runs
     /// the command, so this container needs neither tools nor privileges.
+    ///
+    /// A stopped container sends nothing, and gets a new interface when it starts.
     async fn run_network_tool(&self, script: &str) -> Result<(), Error> {
+        if !self.is_running().await? {
+            return Ok(());
+        }
         let image = &self.network.tools_image;
         let network_mode = format!("container:{}", self.id());
         let tool = GenericImage::new(&image.name, &image.tag)
@@ -178,13 +179,12 @@ impl<I: Image> Container<I> {
             .with_cmd(["-c", script])
             .with_user("0")
             .with_cap_add("NET_ADMIN")
-            .with_label(ENSEMBLE_LABEL, &self.network.name)
             // `with_network` would create a network of this name.
             .with_host_config_modifier(move |host| {
                 host.network_mode = Some(network_mode.clone());
                 host.publish_all_ports = Some(false);
             });
-        Ok(tool.start().await?.rm().await?)
+        Ok(self.network.start_container(tool).await?.rm().await?)
     }
 }
 

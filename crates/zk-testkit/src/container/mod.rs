@@ -23,6 +23,8 @@
 //!
 //! - A Docker engine at `DOCKER_HOST`, or at the local socket. It pulls missing images.
 //!   The engine can be Docker Desktop, rootless, or on another machine.
+//! - For an engine with TLS (`DOCKER_TLS_VERIFY=1`), the feature `container-tls-ring` or
+//!   `container-tls-aws-lc`. Choose the crypto provider that your application gives to rustls.
 //! - For [`Container::drop_packets_to`], an image with the tool `arp`, such as `busybox`: see
 //!   [`Builder::network_tools_image`].
 //!
@@ -88,6 +90,17 @@ pub enum Error {
         first: u16,
         /// The last port of the ensemble.
         last: u16,
+    },
+    /// The container of a server has ended.
+    #[error("server {server} has exited with the code {code}:\n{log}")]
+    #[non_exhaustive]
+    Exited {
+        /// The id of the server.
+        server: u8,
+        /// Its exit code.
+        code: i64,
+        /// The last lines of its log.
+        log: String,
     },
     /// A server did not serve clients in time, or the test process cannot reach its port.
     #[error(

@@ -2,12 +2,18 @@
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
-use testcontainers::TestcontainersError;
 use testcontainers::bollard::Docker;
 use testcontainers::bollard::errors::Error as DockerError;
 use testcontainers::bollard::models::{Ipam, IpamConfig, NetworkCreateRequest};
+use testcontainers::bollard::query_parameters::{
+    ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
+};
 use testcontainers::core::client::docker_client_instance;
+use testcontainers::runners::AsyncRunner;
+use testcontainers::{ContainerAsync, ContainerRequest, Image, ImageExt, TestcontainersError};
+use tokio::time::sleep;
 
 use super::builder::ImageName;
 use super::{ENSEMBLE_LABEL, Error, block_on_other_thread};
@@ -21,8 +27,11 @@ const SUBNET_COUNT: u32 = 512;
 const PORTS_PER_SUBNET: u16 = 32;
 /// Docker gives the lowest free addresses to other containers, so the servers use higher ones.
 const SERVER_ADDRESS_OFFSET: u8 = 100;
+/// The engine finishes the creation of a container even if the request was dropped.
+const CREATION_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// A private network with its own subnet. Dropping this removes the network.
+/// A private network with its own subnet. Dropping this removes the network, and what is left of
+/// its containers.
 #[derive(Debug)]
 pub(super) struct Network {
     pub(super) docker: Docker,
@@ -31,11 +40,14 @@ pub(super) struct Network {
     subnet: Ipv4Addr,
     first_port: u16,
     tried_port_count: AtomicUsize,
+    /// The starts of containers that are under way, or whose future was dropped.
+    unfinished_starts: AtomicUsize,
 }
 
 impl Network {
     /// Creates a network on a free subnet.
     pub(super) async fn create(tools_image: ImageName) -> Result<Self, Error> {
+        check_tls_support()?;
         let docker = docker_client_instance()
             .await
             .map_err(TestcontainersError::from)?;
@@ -57,6 +69,7 @@ impl Network {
                         subnet,
                         first_port: PORTS.start + index * PORTS_PER_SUBNET,
                         tried_port_count: AtomicUsize::new(0),
+                        unfinished_starts: AtomicUsize::new(0),
                     });
                 }
                 // Another network has the subnet (403) or the name (409).
@@ -66,6 +79,50 @@ impl Network {
                 }) if attempts < SUBNET_COUNT => attempts += 1,
                 Err(error) => return Err(error.into()),
             }
+        }
+    }
+
+    /// Starts a container that cannot outlast the network. `testcontainers` leaves a container
+    /// behind if its start fails or is dropped.
+    pub(super) async fn start_container<I: Image>(
+        &self,
+        request: ContainerRequest<I>,
+    ) -> Result<ContainerAsync<I>, Error> {
+        self.unfinished_starts.fetch_add(1, Ordering::Relaxed);
+        let started = request.with_label(ENSEMBLE_LABEL, &self.name).start().await;
+        self.unfinished_starts.fetch_sub(1, Ordering::Relaxed);
+        Ok(started?)
+    }
+
+    async fn remove(&self) -> Result<(), DockerError> {
+        if self.unfinished_starts.load(Ordering::Relaxed) > 0 {
+            sleep(CREATION_TIME_MAX).await;
+        }
+        let filters = [("label", vec![format!("{ENSEMBLE_LABEL}={}", self.name)])].into();
+        let list = ListContainersOptionsBuilder::new()
+            .all(true)
+            .filters(&filters);
+        for container in self.docker.list_containers(Some(list.build())).await? {
+            self.remove_container(&container.id.unwrap_or_default())
+                .await?;
+        }
+        self.docker.remove_network(&self.name).await
+    }
+
+    /// Removes a container with its volumes, if it exists.
+    pub(super) async fn remove_container(&self, name: &str) -> Result<(), DockerError> {
+        let options = RemoveContainerOptionsBuilder::new().force(true).v(true);
+        match self
+            .docker
+            .remove_container(name, Some(options.build()))
+            .await
+        {
+            // It is gone (404), or the engine is already removing it (409).
+            Err(DockerError::DockerResponseServerError {
+                status_code: 404 | 409,
+                ..
+            }) => Ok(()),
+            removed => removed,
         }
     }
 
@@ -93,10 +150,26 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        if let Some(Err(error)) = block_on_other_thread(self.docker.remove_network(&self.name)) {
+        if let Some(Err(error)) = block_on_other_thread(self.remove()) {
             eprintln!("cannot remove the network {}: {error}", self.name);
         }
     }
+}
+
+/// Without a crypto provider, `testcontainers` ignores the variable, and speaks plain text.
+fn check_tls_support() -> Result<(), TestcontainersError> {
+    let needs_tls = std::env::var("DOCKER_TLS_VERIFY").is_ok_and(|value| value == "1");
+    let has_tls = cfg!(any(
+        feature = "container-tls-ring",
+        feature = "container-tls-aws-lc"
+    ));
+    if needs_tls && !has_tls {
+        return Err(TestcontainersError::other(
+            "DOCKER_TLS_VERIFY needs the feature container-tls-ring or container-tls-aws-lc of \
+             zk-testkit",
+        ));
+    }
+    Ok(())
 }
 
 fn create_network_request(name: &str, subnet: Ipv4Addr) -> NetworkCreateRequest {

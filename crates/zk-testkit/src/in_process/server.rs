@@ -74,14 +74,39 @@ impl TestServer {
         Self::start_with(|_| {}).await
     }
 
-    /// Starts a server with settings that `change` edits.
+    /// Starts a server with further lines of `zoo.cfg`. The kit sets directories and ports itself.
+    ///
+    /// ```
+    /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
+    /// let server = zk_testkit::TestServer::start_with_config("extendedTypesEnabled=true").await?;
+    /// let ttl = std::time::Duration::from_secs(60);
+    /// server.client().await?.create("/a", "").ttl(ttl).await?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
     ///
     /// # Errors
     /// The same errors as [`start`](Self::start).
+    ///
+    /// # Panics
+    /// If the server refuses a line.
+    pub async fn start_with_config(lines: &str) -> Result<Self, Error> {
+        Self::start_with_lines(lines, |_| {}).await
+    }
+
+    /// Starts a server with settings that `change` edits.
+    #[doc(hidden)]
     pub async fn start_with(change: impl FnOnce(&mut Config)) -> Result<Self, Error> {
+        Self::start_with_lines("", change).await
+    }
+
+    async fn start_with_lines(
+        lines: &str,
+        change: impl FnOnce(&mut Config),
+    ) -> Result<Self, Error> {
         raise_file_limit();
         let dir = tempfile::tempdir()?;
-        let mut config = test_config(dir.path());
+        let mut config = test_config(dir.path(), "", lines);
         let port = ReservedPort::new()?;
         config.client_port.port = port.number();
         change(&mut config);
@@ -176,13 +201,27 @@ impl TestServer {
     }
 }
 
-/// Settings with a short tick and without syncs.
-pub(crate) fn test_config(dir: &Path) -> Config {
-    let mut config = Config::dev(dir, 0);
-    config.core.tick = TestServer::TICK;
-    config.core.session_timeout_min = TestServer::TICK * 2;
-    config.core.session_timeout_max = Duration::from_secs(60);
-    config.storage.force_sync = false;
+/// Settings with a short tick and without syncs, and then the lines of the kit and of the test.
+/// Prints the warnings about the test's lines, such as an unknown key.
+pub(crate) fn test_config(dir: &Path, kit_lines: &str, test_lines: &str) -> Config {
+    let tick_ms = TestServer::TICK.as_millis();
+    let own_lines =
+        format!("tickTime={tick_ms}\nmaxSessionTimeout=60000\nforceSync=no\n{kit_lines}");
+    let load = |lines: &str| {
+        let loaded = Config::dev_with_lines(dir, 0, lines);
+        loaded.unwrap_or_else(|error| panic!("the server refuses a line of the test: {error}"))
+    };
+    let own_warnings = load(&own_lines).warnings;
+    let loaded = load(&format!("{own_lines}{test_lines}"));
+    for warning in loaded
+        .warnings
+        .iter()
+        .filter(|warning| !own_warnings.contains(warning))
+    {
+        eprintln!("warning: {warning}");
+    }
+
+    let mut config = loaded.config;
     // `expire_session` computes the password from the id.
     config.core.session_passwords = SessionPasswords::APACHE_FOR_ALL;
     config

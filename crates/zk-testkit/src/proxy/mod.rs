@@ -11,6 +11,7 @@
 //! changes the order of the frames in one direction.
 
 mod frames;
+mod rounds;
 mod state;
 
 use std::io;

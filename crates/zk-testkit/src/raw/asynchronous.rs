@@ -77,7 +77,8 @@ impl AsyncRawClient {
     }
 
     /// Resumes a session. Apache's servers derive the password from the session id, and so does
-    /// this function. Returns `None` if the session has ended.
+    /// this function. `zk-server` accepts that only with `sessionPasswords.apacheCompatible=true`,
+    /// which the servers in the test process have. Returns `None` if the server refuses.
     pub async fn resume(address: SocketAddr, id: SessionId) -> io::Result<Option<Self>> {
         let request = ConnectRequest::new(SESSION_TIMEOUT).with_session(id, &session_password(id));
         let client = Self::handshake(address, &request).await?;

@@ -7,7 +7,6 @@
 //! # Errors
 //! A closed connection is `UnexpectedEof` or the error of the socket, a silent server is
 //! `TimedOut`, and a violation of the protocol is `InvalidData`.
-#![expect(clippy::missing_errors_doc, reason = "the module describes them")]
 
 mod asynchronous;
 mod blocking;

@@ -300,12 +300,19 @@ fn parse_files(
 }
 
 fn parse_store(store: &StoreFile, contents: &FileContents) -> Result<StoreEntries, TlsError> {
-    let from_file = store.password_file.as_ref().map(|path| contents.get(path));
-    let from_file = from_file.map(String::from_utf8_lossy);
-    let password = from_file.as_deref().map_or(&*store.password, |text| {
-        let without_break = text.strip_suffix("\r\n").or(text.strip_suffix('\n'));
-        without_break.unwrap_or(text)
-    });
+    let read_password = |path: &PathBuf| {
+        let text = zk_text::decode_exactly(contents.get(path));
+        text.map_err(|_| TlsError::file(path, zk_text::UNDECODABLE))
+    };
+    let from_file = store
+        .password_file
+        .as_ref()
+        .map(read_password)
+        .transpose()?;
+    let password = match &from_file {
+        Some(text) => text.trim_end_matches(['\r', '\n']),
+        None => &store.password,
+    };
     let parse = |path: &Path| {
         let entries = StoreEntries::parse(contents.get(path), password);
         entries.map_err(|problem| TlsError::file(path, problem))

@@ -44,6 +44,14 @@ impl Fleet {
         Some((due.scheduled_at, due.attempt))
     }
 
+    /// Sets the ensemble's clock, and elects an instance whose own clock shows `own_now`.
+    fn set_clocks(&mut self, now: SystemTime, own_now: SystemTime) {
+        self.now = now;
+        assert_eq!(self.elect_next_instance(), None);
+        self.status
+            .follow_clock_correction(&self.schedule, now, own_now);
+    }
+
     fn wait_for_attempt(&mut self) -> (SystemTime, u32) {
         self.now = self.status.next_event_time().unwrap().max(self.now);
         self.elect_next_instance().unwrap()
@@ -124,6 +132,19 @@ fn a_run_that_snoozes_uses_no_attempt() {
 }
 
 #[test]
+fn a_postponed_attempt_is_no_failure_for_a_reader_of_the_first_format() {
+    let mut fleet = Fleet::hourly(CronOptions::default());
+    let errors = [JobError::snooze(SECOND), "broken".into()];
+    for (error, failures) in errors.iter().cycle().zip([0, 1, 1, 2, 2]) {
+        fleet.wait_for_attempt();
+        fleet.status.fail(fleet.now, None, error, &fleet.options);
+        let json = serde_json::to_value(&fleet.status.last_run).unwrap();
+        let number = |name| json[name].as_u64().unwrap();
+        assert_eq!(number("attempt") - number("interruptions"), failures);
+    }
+}
+
+#[test]
 fn only_the_latest_second_of_a_missed_year_runs() {
     let mut schedules = vec![Schedule::every(SECOND).unwrap()];
     #[cfg(feature = "cron")]
@@ -147,6 +168,51 @@ fn the_starting_deadline_skips_only_an_old_first_attempt() {
     assert_eq!(fleet.elect_next_instance(), Some((time, 1)));
     fleet.fail("busy");
     assert_eq!(fleet.wait_for_attempt(), (time, 2));
+}
+
+/// An hourly job that has just completed the run for this time.
+fn fleet_after_run_at(time: SystemTime) -> Fleet {
+    let mut fleet = Fleet::hourly(CronOptions::default());
+    fleet.now = time;
+    assert_eq!(fleet.wait_for_attempt(), (time, 1));
+    fleet.succeed();
+    fleet
+}
+
+#[test]
+fn the_schedule_continues_after_a_clock_that_was_far_ahead() {
+    let now = UNIX_EPOCH + YEAR;
+    for step in [YEAR, 4 * HOUR] {
+        let mut fleet = fleet_after_run_at(now + step);
+        fleet.set_clocks(now, now + 60 * SECOND);
+        assert_eq!(fleet.status.last_success, Some(now));
+        assert_eq!(fleet.wait_for_attempt(), (now + HOUR, 1));
+    }
+}
+
+#[test]
+fn a_new_schedule_after_a_correction_does_not_wait_for_the_last_run() {
+    let now = UNIX_EPOCH + YEAR;
+    let mut fleet = fleet_after_run_at(now + YEAR);
+    fleet.set_clocks(now, now);
+    fleet.schedule = Schedule::every(2 * HOUR).unwrap();
+    fleet.set_clocks(now, now);
+    assert_eq!(fleet.wait_for_attempt(), (now + 2 * HOUR, 1));
+}
+
+#[test]
+fn a_short_step_back_or_a_clock_that_is_wrongly_behind_repeats_no_run() {
+    let time = UNIX_EPOCH + 2 * YEAR;
+    for (now, own_now) in [
+        (time - 3 * HOUR, time - 3 * HOUR),
+        (time - YEAR, time),
+        (time - YEAR, time - 5 * HOUR),
+        (time, time - YEAR),
+    ] {
+        let mut fleet = fleet_after_run_at(time);
+        fleet.set_clocks(now, own_now);
+        assert_eq!(fleet.wait_for_attempt(), (time + HOUR, 1));
+    }
 }
 
 #[cfg(feature = "cron")]

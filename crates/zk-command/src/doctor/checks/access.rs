@@ -78,15 +78,19 @@ pub(super) fn check_root_acl(examination: &EnsembleExamination, outcome: &mut Ch
 
 /// A required login does not help, because a client resumes its session before it authenticates.
 pub(super) fn check_sessions(examination: &EnsembleExamination, outcome: &mut CheckOutcome) {
-    let read = |server: &ServerSurvey| {
-        Ok(has_computable_passwords(server)? && admits_unauthenticated(server)?)
-    };
-    for (server, is_open) in outcome.read_all(&examination.survey, read) {
-        if is_open {
-            let found = "an unauthenticated client can end a session, and so its locks, with the \
-                         id from an ephemeral znode, cons or load";
-            let advice = "Require client certificates, or follow \"Session passwords\" in the \
-                          guide \"TLS and SASL\".";
+    for server in &examination.survey.servers {
+        let (is_open, advice) = if is_apaches_server(server) {
+            let advice = "Require client certificates, or replace all of Apache's servers.";
+            (admits_unauthenticated(server), advice)
+        } else {
+            let advice = "When you no longer need the way back to Apache's server, remove \
+                          sessionPasswords.apacheCompatible in a rolling restart.";
+            let passwords = server.setting::<String>("sessionPasswords");
+            (passwords.map(|passwords| passwords == "apache"), advice)
+        };
+        if outcome.known(server, is_open) == Some(true) {
+            let found = "it has Apache's session passwords: a client can end a session, and so \
+                         its locks, with the id from an ephemeral znode or cons";
             outcome.add_at(server, Warning, found, advice);
         }
     }
@@ -182,12 +186,9 @@ pub(super) fn check_whitelist(examination: &EnsembleExamination, outcome: &mut C
     }
 }
 
-fn has_computable_passwords(server: &ServerSurvey) -> SurveyResult<bool> {
-    let is_apache = server
-        .status
-        .as_ref()
-        .is_ok_and(|status| !status.is_zk_server());
-    Ok(is_apache || server.setting::<String>("sessionPasswords")? == "apache")
+fn is_apaches_server(server: &ServerSurvey) -> bool {
+    let status = server.status.as_ref();
+    status.is_ok_and(|status| !status.is_zk_server())
 }
 
 fn skips_acls(server: &ServerSurvey) -> SurveyResult<bool> {

@@ -117,9 +117,9 @@ pub(super) fn check_disk_size(examination: &EnsembleExamination, outcome: &mut C
     let shortfalls = outcome.read_all(&examination.survey, |server| {
         server.metric::<u64>("disk_space_shortfall_bytes")
     });
-    let advice = "A full disk stops the server. Enlarge the disks of dataDir and dataLogDir. If \
-                  you have set snapSizeLimitInKb or autopurge.snapRetainCount, you can also \
-                  remove that.";
+    let advice = "The server then keeps fewer snapshots, and stops if one snapshot and its log \
+                  fill the disk. Enlarge the disks of dataDir and dataLogDir. If you have set \
+                  autopurge.snapRetainCount, you can also remove that.";
     for (server, bytes) in shortfalls {
         if bytes > 0 {
             let found = format!(

@@ -274,7 +274,6 @@ fn a_protection_in_another_place_prevents_a_finding() {
         ),
         (" clientPort=2181 enforce.auth.schemes=sasl", "root_acl"),
         (" clientPort=2181 sessionPasswords=secret", "sessions"),
-        (" sessionPasswords=apache", "sessions"),
         (" skipACL=yes reconfigEnabled=false", "reconfig"),
     ] {
         let passed = list_passed(&examine(3, |answers| answers.conf += settings));
@@ -514,6 +513,13 @@ fn the_values_that_apaches_server_lacks_pass_no_check() {
     assert_eq!(list_passed(&examination), expected);
     assert_finds(&examination, "does not report forceSync\n  Read zoo.cfg");
     assert_finds(&examination, "it may not purge: it has 20.00 GiB of logs");
+}
+
+#[test]
+fn the_setting_for_the_way_back_causes_a_reminder_also_with_client_certificates() {
+    let examination = examine(3, |answers| answers.conf += " sessionPasswords=apache");
+    assert_finds(&examination, "Warning sessions");
+    assert_finds(&examination, "remove sessionPasswords.apacheCompatible");
 }
 
 #[test]

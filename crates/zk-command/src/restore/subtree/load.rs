@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, Read};
 use std::iter;
 use std::path::PathBuf;
 
@@ -41,7 +41,7 @@ pub(crate) fn run(options: &GlobalOptions, args: &LoadArgs) -> Result {
     };
     block_on(async {
         let session = CliSession::open(options, mpsc::channel(1).0).await?;
-        let load = plan_and_write(session.chroot_handle(), &tree, &tops, &args, options.json);
+        let load = plan_and_write(&session, session.chroot_handle(), &tree, &tops, &args);
         let loaded = run_to_completion(&session, load).await;
         session.close().await;
         loaded
@@ -55,16 +55,22 @@ fn read_dump(args: &LoadArgs) -> anyhow::Result<(Tree, BTreeSet<String>)> {
     };
     let name = path.to_string_lossy();
     let file = File::open(path).map_err(|error| anyhow!("cannot open {name}: {error}"))?;
-    read_lines(&name, BufReader::new(file))
+    read_lines(&name, file)
 }
 
-fn read_lines(name: &str, input: impl BufRead) -> anyhow::Result<(Tree, BTreeSet<String>)> {
+fn read_lines(name: &str, input: impl Read) -> anyhow::Result<(Tree, BTreeSet<String>)> {
     let mut reader = DumpReader::new();
-    for (number, line) in (1..).zip(input.lines()) {
-        line.map_err(Into::into)
-            .and_then(|line| reader.add_line(number, &line))
-            .map_err(|error| anyhow!("{name}, line {number}: {error}"))?;
+    let mut is_empty = true;
+    for line in zk_text::lines(input) {
+        let line = line.map_err(|error| anyhow!("cannot read {name}: {error}"))?;
+        is_empty &= line.text.trim().is_empty();
+        let added = match line.is_valid {
+            true => reader.add_line(line.number.into(), &line.text),
+            false => Err(anyhow!(zk_text::UNDECODABLE)),
+        };
+        added.map_err(|error| anyhow!("{name}, line {}: {error}", line.number))?;
     }
+    ensure!(!is_empty, "{name} is empty, expected the output of zk dump");
     reader.add_placeholders(Path::ROOT)?;
     let replay = reader.loader.finish_snapshot(Zxid::ZERO, None)?;
     Ok((replay.finish().tree, reader.tops))

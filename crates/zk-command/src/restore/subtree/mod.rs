@@ -10,6 +10,7 @@
 pub(crate) mod load;
 mod plan;
 mod sequence;
+mod temporary_acl;
 mod writer;
 
 use std::collections::BTreeSet;
@@ -61,7 +62,7 @@ pub(super) async fn restore(
 ) -> Result {
     let session = CliSession::open(options, mpsc::channel(1).0).await?;
     let tops = BTreeSet::from([session.prepend_chroot(top)]);
-    let restore = plan_and_write(session.root_handle(), tree, &tops, args, options.json);
+    let restore = plan_and_write(&session, session.root_handle(), tree, &tops, args);
     let restored = run_to_completion(&session, restore).await;
     session.close().await;
     restored
@@ -75,13 +76,15 @@ async fn run_to_completion(session: &CliSession, restore: impl Future<Output = R
     }
 }
 
+/// `zk` is one of the handles of the session.
 async fn plan_and_write(
+    session: &CliSession,
     zk: &Handle,
     tree: &Tree,
     tops: &BTreeSet<String>,
     args: &SubtreeArgs,
-    json: bool,
 ) -> Result {
+    let json = session.options().json;
     if let Some(top) = tops.iter().find(|top| tree.get(top).is_none()) {
         let zxid = tree.last_zxid();
         let error = anyhow!("the source has no znode {top} at zxid {zxid}: use an earlier state");
@@ -104,6 +107,10 @@ async fn plan_and_write(
     }
     if args.dry_run {
         return Ok(());
+    }
+    tokio::select! {
+        login = temporary_acl::ensure_login(session, tree, plan.actions()) => login?,
+        _ = signals.next() => return Err(CliError::Interrupted),
     }
     writer::write_actions(zk, tree, plan.actions(), out, signals).await
 }

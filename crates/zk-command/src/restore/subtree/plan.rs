@@ -5,35 +5,47 @@
 //! issues the same names to other znodes. So `--existing` never applies to such a pair. The
 //! source's znodes keep their numbers only if no newer znode has one of them or a lower one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
+use std::mem;
 
 use anyhow::anyhow;
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
-use zk_client::{Acl, Handle, Node, Stat};
+use zk_client::__private::pipeline;
+use zk_client::{Acl, ErrorKind, Handle, Node, Stat};
 use zk_proto::EphemeralOwner;
 use zk_proto::path::{join, parent_of};
 use zk_server_core::tree::{NodeRef, Tree};
 
 use super::sequence::{counter_of, has_number_in, number_in_source};
 use super::{ExistingNodePolicy, SubtreeArgs};
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::output::Printable;
 use crate::verbs::dump::{BUILT_IN_PATHS, SYSTEM_PATH};
-
-/// The most znodes that are read at the same time.
-const READS_IN_FLIGHT_MAX: usize = 64;
 
 /// A change of the ensemble. Its paths are those of the source.
 #[derive(Debug)]
 pub(super) enum Action {
     /// Creates a znode. If it is renumbered, the server gives it the next number of its parent.
     Create { path: String, is_renumbered: bool },
-    /// Replaces the data and the ACL of a znode that still has this Stat.
-    Overwrite { path: String, stat: Stat },
+    /// Replaces the data and the ACL of a znode that still has this Stat, and so this ACL.
+    Overwrite {
+        path: String,
+        stat: Stat,
+        acl: Vec<Acl>,
+    },
     /// Raises the counter of a parent, before its sequential children are created.
     AdvanceCounter { parent: String, from: i64, to: i64 },
+}
+
+impl Action {
+    pub(super) fn path(&self) -> &str {
+        match self {
+            Self::Create { path, .. } | Self::Overwrite { path, .. } => path,
+            Self::AdvanceCounter { parent, .. } => parent,
+        }
+    }
 }
 
 /// The changes, and what the operator must know about them.
@@ -74,14 +86,14 @@ enum NoteKind {
 }
 
 /// A znode of the ensemble, compared with the znode of the source that has its path.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug)]
 struct LiveNode {
     stat: Stat,
     /// Whether it is the same znode, which was never deleted.
     is_original: bool,
     has_same_data: bool,
-    has_same_acl: bool,
-    has_open_acl: bool,
+    /// Its ACL, unless that equals the source's.
+    other_acl: Option<Vec<Acl>>,
 }
 
 impl LiveNode {
@@ -96,6 +108,27 @@ struct PendingNode {
     /// The znode at its path. A renumbered znode gets a path that is free.
     live: Option<LiveNode>,
     is_renumbered: bool,
+}
+
+/// The znodes of the source that the ensemble has, by their paths. A refused read is an error only
+/// if the plan needs the znode, which it does not below a renumbered one.
+type LiveNodes = BTreeMap<String, zk_client::Result<LiveNode>>;
+
+/// Pairs znodes of the source with those of the ensemble.
+fn take_live_nodes(
+    live_nodes: &mut LiveNodes,
+    paths: Vec<String>,
+    parent_exists: bool,
+) -> Result<Vec<PendingNode>> {
+    let pair = |path: String| {
+        let live = live_nodes.remove(&path).filter(|_| parent_exists);
+        Ok(PendingNode {
+            live: live.transpose()?,
+            path,
+            is_renumbered: false,
+        })
+    };
+    paths.into_iter().map(pair).collect()
 }
 
 struct Planner<'a> {
@@ -121,8 +154,9 @@ impl RestorePlan {
             args,
             plan: Self::default(),
         };
+        let mut live_nodes = planner.read_live_subtrees().await?;
         let paths = tops.iter().rev().cloned().collect();
-        let mut stack = planner.read_children(paths, true).await?;
+        let mut stack = take_live_nodes(&mut live_nodes, paths, true)?;
         for top in &mut stack {
             let parent = parent_of(&top.path).to_owned();
             planner
@@ -133,7 +167,7 @@ impl RestorePlan {
             planner.plan_node(&node);
             let exists = node.live.is_some();
             let paths = planner.child_paths(&node.path);
-            let mut children = planner.read_children(paths, exists).await?;
+            let mut children = take_live_nodes(&mut live_nodes, paths, exists)?;
             planner
                 .plan_numbers(&node.path, exists, &mut children)
                 .await?;
@@ -205,7 +239,7 @@ impl<'a> Planner<'a> {
         if matches!(self.source(&path).owner(), EphemeralOwner::Session(_)) {
             return self.plan.note(NoteKind::Skip, &path, "it is ephemeral");
         }
-        let Some(live) = node.live else {
+        let Some(live) = &node.live else {
             let is_renumbered = node.is_renumbered;
             self.plan.to_create += 1;
             self.plan.actions.push(Action::Create {
@@ -218,15 +252,17 @@ impl<'a> Planner<'a> {
             let detail = "it exists as an ephemeral znode";
             return self.plan.note(NoteKind::EphemeralConflict, &path, detail);
         }
-        let difference = match (live.has_same_data, live.has_same_acl) {
+        let difference = match (live.has_same_data, live.other_acl.is_none()) {
             _ if BUILT_IN_PATHS.contains(&path.as_str()) => None,
             (true, true) => None,
             (false, true) => Some("it exists with other data"),
             (true, false) => Some("it exists with another ACL"),
             (false, false) => Some("it exists with other data and another ACL"),
         };
+        let source = self.source(&path);
+        let acl = live.other_acl.as_deref().unwrap_or(source.acl());
         // The root always exists, so it is no conflict until somebody has written to it.
-        let is_unused_root = path == "/" && live.stat.data_length == 0 && live.has_open_acl;
+        let is_unused_root = path == "/" && live.stat.data_length == 0 && acl == [Acl::open()];
         let policy = match self.args.existing {
             ExistingNodePolicy::Fail if is_unused_root => ExistingNodePolicy::Overwrite,
             policy => policy,
@@ -245,8 +281,10 @@ impl<'a> Planner<'a> {
             ExistingNodePolicy::Keep => self.plan.note(NoteKind::Keep, &path, difference),
             ExistingNodePolicy::Overwrite => {
                 self.plan.note(NoteKind::Overwrite, &path, difference);
-                let stat = live.stat;
-                self.plan.actions.push(Action::Overwrite { path, stat });
+                let (stat, acl) = (live.stat, acl.to_vec());
+                self.plan
+                    .actions
+                    .push(Action::Overwrite { path, stat, acl });
             }
         }
     }
@@ -263,7 +301,7 @@ impl<'a> Planner<'a> {
         let mut lost: Vec<_> = children
             .iter_mut()
             .filter(|child| number_of(child).is_some())
-            .filter(|child| !child.live.is_some_and(|live| live.is_original))
+            .filter(|child| !child.live.as_ref().is_some_and(|live| live.is_original))
             .collect();
         let Some(highest) = lost.iter().filter_map(|child| number_of(child)).max() else {
             return Ok(());
@@ -325,8 +363,8 @@ impl<'a> Planner<'a> {
         // so `--renumber` prefers a duplicate to a loss.
         let may_be_restored = counter >= end && !self.args.renumber;
         let mut newer = others.len();
-        for child in self.read_children(in_source, true).await? {
-            if child.live.is_none_or(|live| live.is_original) {
+        for child in self.read_children(in_source).await? {
+            if child.live.as_ref().is_none_or(|live| live.is_original) {
                 continue;
             }
             let is_restored = may_be_restored && self.is_complete_copy(child).await?;
@@ -352,7 +390,7 @@ impl<'a> Planner<'a> {
             if !is_copy {
                 return Ok(false);
             }
-            stack.extend(self.read_children(paths, true).await?);
+            stack.extend(self.read_children(paths).await?);
         }
         Ok(true)
     }
@@ -367,32 +405,49 @@ impl<'a> Planner<'a> {
         paths
     }
 
+    /// Looks for all znodes of the subtrees in the ensemble, one level at a time.
+    async fn read_live_subtrees(&self) -> Result<LiveNodes> {
+        let mut live_nodes = LiveNodes::new();
+        let mut level: Vec<_> = self.tops.iter().cloned().collect();
+        while !level.is_empty() {
+            let read = async |path: String| (self.read_live_node(&path).await, path);
+            let mut reads = pipeline(mem::take(&mut level).into_iter().map(read));
+            while let Some((live, path)) = reads.next().await {
+                let live = match live {
+                    Ok(None) => continue,
+                    Ok(Some(live)) => {
+                        level.extend(self.child_paths(&path));
+                        Ok(live)
+                    }
+                    Err(CliError::Client(error)) if error.kind() == ErrorKind::NoAuth => Err(error),
+                    Err(error) => return Err(error),
+                };
+                live_nodes.insert(path, live);
+            }
+        }
+        Ok(live_nodes)
+    }
+
     /// Looks for znodes of the source in the ensemble.
-    async fn read_children(
-        &self,
-        paths: Vec<String>,
-        parent_exists: bool,
-    ) -> Result<Vec<PendingNode>> {
-        let reads = stream::iter(paths).map(async |path| {
-            let live = if parent_exists {
-                self.read_live_node(&path).await?
-            } else {
-                None
-            };
+    async fn read_children(&self, paths: Vec<String>) -> Result<Vec<PendingNode>> {
+        let reads = paths.into_iter().map(async |path| {
+            let live = self.read_live_node(&path).await?;
             Ok(PendingNode {
                 path,
                 live,
                 is_renumbered: false,
             })
         });
-        reads.buffered(READS_IN_FLIGHT_MAX).try_collect().await
+        pipeline(reads).try_collect().await
     }
 
     async fn read_live_node(&self, path: &str) -> Result<Option<LiveNode>> {
-        let Some(Node { data, stat, .. }) = self.zk.get(path).optional().await? else {
+        let node = self.zk.get(path).optional();
+        let acl = self.zk.get_acl(path).optional();
+        let Some(Node { data, stat, .. }) = node.await? else {
             return Ok(None);
         };
-        let Some((acl, _)) = self.zk.get_acl(path).optional().await? else {
+        let Some((acl, _)) = acl.await? else {
             return Ok(None);
         };
         let source = self.source(path);
@@ -402,8 +457,7 @@ impl<'a> Planner<'a> {
             // Another ensemble may have used the same zxid, but not at the same time.
             is_original: stat.czxid == source.stat().czxid && stat.ctime == source.stat().ctime,
             has_same_data: data == source.data().unwrap_or_default(),
-            has_same_acl: acl == source_acl,
-            has_open_acl: acl == [Acl::open()],
+            other_acl: (acl != source_acl).then_some(acl),
         }))
     }
 

@@ -8,17 +8,19 @@ use std::mem;
 use std::time::Duration;
 
 use anyhow::anyhow;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use indicatif::ProgressIterator as _;
 use serde_json::json;
-use zk_client::ops::{SetAcl, TxnOp, TxnResult};
-use zk_client::{Acl, Handle, Id, Perms, Stat};
+use zk_client::__private::pipeline;
+use zk_client::ops::{SetAcl, Txn, TxnOp, TxnResult};
+use zk_client::{Acl, Handle, Outcome, Stat};
 use zk_proto::EphemeralOwner;
 use zk_proto::path::{join, split};
 use zk_server_core::tree::{NodeRef, Tree};
 
 use super::plan::Action;
 use super::sequence::{has_number_in, split_number};
+use super::temporary_acl::{advances_own_counter, temporary_acl};
 use crate::error::{CliError, Result, print_notice};
 use crate::output::{Printer, TextOrJson};
 use crate::signals::TerminationSignals;
@@ -30,8 +32,6 @@ const TXN_BYTES_MAX: usize = 512 << 10;
 const OP_OVERHEAD_BYTES: usize = 100;
 /// The child that one transaction creates and deletes to raise a counter.
 const COUNTER_CHILD: &str = "zk-restore-counter";
-/// The schemes of the identities that the scheme `auth` stands for.
-const LOGIN_SCHEMES: [&str; 3] = ["digest", "sasl", "x509"];
 
 /// Performs the actions, and prints the result. After a failure, the earlier actions stay in
 /// effect.
@@ -50,8 +50,8 @@ pub(super) async fn write_actions(
         tree,
         out,
         signals,
-        is_authenticated: None,
         ops: Vec::new(),
+        restrictions: Vec::new(),
         txn_bytes: 0,
         new_paths: BTreeMap::new(),
         final_acls: Vec::new(),
@@ -60,8 +60,9 @@ pub(super) async fn write_actions(
     };
     let mut result = writer.write_all(actions).await;
     // The ACLs are also set after a failure or a signal, so that no temporary ACL stays.
-    for set_acl in mem::take(&mut writer.final_acls) {
-        let set = set_acl.await;
+    let final_acls = mem::take(&mut writer.final_acls);
+    let mut sets = pipeline(final_acls.into_iter().map(SetAcl::into_future));
+    while let Some(set) = sets.next().await {
         result = result.and(set.map(drop).map_err(Into::into));
     }
     let counts = format!(
@@ -84,10 +85,10 @@ struct SubtreeWriter<'a> {
     tree: &'a Tree,
     out: Printer,
     signals: TerminationSignals,
-    /// `None` until the first temporary ACL, because servers before 3.7 lack whoAmI.
-    is_authenticated: Option<bool>,
     /// The operations of the next transaction.
     ops: Vec<(TxnOp, OpPurpose<'a>)>,
+    /// The ACLs that are set before the next transaction.
+    restrictions: Vec<AclRestriction>,
     txn_bytes: usize,
     /// The path in the ensemble of each parent that a new number has moved, by its path in the
     /// source.
@@ -98,6 +99,13 @@ struct SubtreeWriter<'a> {
     overwritten: usize,
 }
 
+/// Protects a znode before it gets the data of the source.
+struct AclRestriction {
+    set: SetAcl,
+    /// Puts the old ACL back.
+    undo: SetAcl,
+}
+
 /// What remains to do after an operation is committed. The paths are those of the source.
 enum OpPurpose<'a> {
     Create {
@@ -106,7 +114,8 @@ enum OpPurpose<'a> {
     },
     Overwrite {
         path: &'a str,
-        acl_version: i32,
+        /// `None` if the znode has the ACL of the source already.
+        acl_version: Option<i32>,
     },
     AdvanceCounter,
 }
@@ -114,18 +123,23 @@ enum OpPurpose<'a> {
 impl<'a> SubtreeWriter<'a> {
     async fn write_all(&mut self, actions: &'a [Action]) -> Result {
         for (index, action) in actions.iter().enumerate().progress() {
+            let rest = actions.get(index..).unwrap_or_default();
+            let temporary = temporary_acl(self.tree, rest);
             match action {
                 Action::Create {
                     path,
                     is_renumbered,
                 } => {
-                    let needs_counter = matches!(
-                        actions.get(index + 1),
-                        Some(Action::AdvanceCounter { parent, .. }) if parent == path
-                    );
-                    self.create(path, *is_renumbered, needs_counter).await?;
+                    if advances_own_counter(rest) {
+                        // The parent and its counter share a transaction if they fit. Then no
+                        // client can take a low number in between.
+                        self.commit().await?;
+                    }
+                    self.create(path, *is_renumbered, temporary).await?;
                 }
-                Action::Overwrite { path, stat } => self.overwrite(path, stat).await?,
+                Action::Overwrite { path, stat, acl } => {
+                    self.overwrite(path, stat, acl, temporary).await?;
+                }
                 Action::AdvanceCounter { parent, from, to } => {
                     self.advance_counter(parent, *from, *to).await?;
                 }
@@ -134,20 +148,15 @@ impl<'a> SubtreeWriter<'a> {
         self.commit().await
     }
 
-    async fn create(&mut self, path: &'a str, is_renumbered: bool, needs_counter: bool) -> Result {
-        if needs_counter {
-            // The parent and its counter share a transaction if they fit. Then no client can take a
-            // low number in between.
-            self.commit().await?;
-        }
+    async fn create(
+        &mut self,
+        path: &'a str,
+        is_renumbered: bool,
+        temporary_acl: Option<Vec<Acl>>,
+    ) -> Result {
         let node = self.source(path);
-        let mut acl = node.acl().to_vec();
-        let grants = |perms| acl.iter().any(|entry| entry.perms.intersects(perms));
-        let has_temporary_acl = node.num_children() > 0 && !grants(Perms::CREATE)
-            || needs_counter && !grants(Perms::DELETE);
-        if has_temporary_acl {
-            acl.push(self.temporary_acl_entry(needs_counter).await?);
-        }
+        let has_temporary_acl = temporary_acl.is_some();
+        let acl = temporary_acl.unwrap_or_else(|| node.acl().to_vec());
         let target = self.target_path(path);
         let data = node.data_bytes().unwrap_or_default();
         let id_bytes = |entry: &Acl| 12 + entry.id.scheme.len() + entry.id.id.len();
@@ -175,29 +184,25 @@ impl<'a> SubtreeWriter<'a> {
         Ok(())
     }
 
-    /// The entry that lets this client create the children of a znode, and then set its final ACL.
-    async fn temporary_acl_entry(&mut self, needs_counter: bool) -> Result<Acl> {
-        if self.is_authenticated.is_none() {
-            let ids = self.zk.who_am_i().await?;
-            let is_login = |id: &Id| LOGIN_SCHEMES.contains(&id.scheme.as_str());
-            self.is_authenticated = Some(ids.iter().any(is_login));
-        }
-        let mut perms = Perms::CREATE | Perms::ADMIN;
-        perms.set(Perms::DELETE, needs_counter);
-        if self.is_authenticated == Some(true) {
-            // `advance_counter` may list the children.
-            perms.set(Perms::READ, needs_counter);
-            Ok(Acl::new(perms, Id::new("auth", "")))
-        } else {
-            Ok(Acl::new(perms, Id::anyone()))
-        }
-    }
-
-    async fn overwrite(&mut self, path: &'a str, stat: &Stat) -> Result {
-        let data = self.source(path).data_bytes().unwrap_or_default();
+    async fn overwrite(
+        &mut self,
+        path: &'a str,
+        stat: &Stat,
+        old_acl: &[Acl],
+        temporary_acl: Option<Vec<Acl>>,
+    ) -> Result {
+        let node = self.source(path);
+        let data = node.data_bytes().unwrap_or_default();
         self.make_room(path.len() + data.len()).await?;
+        let mut acl_version = stat.aversion;
+        if let Some(acl) = temporary_acl {
+            let set = self.zk.set_acl(path, acl).version(acl_version);
+            acl_version = acl_version.wrapping_add(1);
+            let undo = self.zk.set_acl(path, old_acl).version(acl_version);
+            self.restrictions.push(AclRestriction { set, undo });
+        }
         let set = self.zk.set(path, data).version(stat.version);
-        let acl_version = stat.aversion;
+        let acl_version = (*old_acl != **node.acl()).then_some(acl_version);
         let purpose = OpPurpose::Overwrite { path, acl_version };
         self.ops.push((set.into(), purpose));
         Ok(())
@@ -268,7 +273,7 @@ impl<'a> SubtreeWriter<'a> {
         }
         self.txn_bytes = 0;
         let mut moved = Vec::new();
-        for (purpose, result) in purposes.into_iter().zip(txn.await?) {
+        for (purpose, result) in purposes.into_iter().zip(self.restrict_and_send(txn).await?) {
             match (purpose, result) {
                 (
                     OpPurpose::Create {
@@ -288,8 +293,10 @@ impl<'a> SubtreeWriter<'a> {
                 }
                 (OpPurpose::Overwrite { path, acl_version }, _) => {
                     self.overwritten += 1;
-                    let set_acl = self.zk.set_acl(path, self.source(path).acl().to_vec());
-                    self.final_acls.push(set_acl.version(acl_version));
+                    if let Some(version) = acl_version {
+                        let set_acl = self.zk.set_acl(path, self.source(path).acl().to_vec());
+                        self.final_acls.push(set_acl.version(version));
+                    }
                 }
                 (OpPurpose::Create { .. } | OpPurpose::AdvanceCounter, _) => {}
             }
@@ -304,6 +311,30 @@ impl<'a> SubtreeWriter<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Sends a transaction once its znodes are protected. A znode gets its old ACL back only if it
+    /// certainly still has its old data.
+    async fn restrict_and_send(&mut self, txn: Txn) -> Result<Vec<TxnResult>> {
+        let restrictions = mem::take(&mut self.restrictions).into_iter();
+        let sets = restrictions.map(async |AclRestriction { set, undo }| set.await.map(|_| undo));
+        let mut sets = pipeline(sets);
+        let (mut undos, mut failure) = (Vec::new(), None);
+        while let Some(result) = sets.next().await {
+            match result {
+                Ok(undo) => undos.push(undo),
+                Err(error) => _ = failure.get_or_insert(error),
+            }
+        }
+        let error = match failure {
+            Some(error) => error,
+            None => match txn.await {
+                Err(error) if error.outcome() == Outcome::NotApplied => error,
+                result => return Ok(result?),
+            },
+        };
+        self.final_acls.extend(undos);
+        Err(error.into())
     }
 
     /// The path of a znode of the source below the parent that it has in the ensemble.

@@ -827,7 +827,8 @@ impl Leader {
                 let learner = self.learners.get_mut(&link).expect("the link is open");
                 learner.stage = LearnerStage::Active;
                 learner.deadline = ctx.now.monotonic + learner.backlog_timeout(ctx.member);
-                send_packets(ctx.replica, link, FromLeader::UpToDate.to_bytes());
+                let up_to_date = ctx.member.encode_up_to_date(ctx.replica.tree.last_zxid());
+                send_packets(ctx.replica, link, up_to_date);
             }
             // Only active learners answer the pings for which learners and syncs wait.
             let mut learners = self.learners.values();

@@ -45,7 +45,9 @@ use observers::ObserverMaster;
 pub(super) use serving::ServingPhase;
 use syncing::{SyncPhase, SyncProgress};
 
-/// An elected leader that works can be reached within this time.
+/// An elected leader that works can be reached within this time. With slow disks, its epoch arrives
+/// later. That is harmless: the follower keeps waiting, and excludes the leader only if the wait
+/// fails.
 const LEADER_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]

@@ -384,7 +384,8 @@ impl ServingPhase {
             (LearnerStage::Syncing, FromLearner::Ack { zxid }) if zxid == epoch => {
                 observer.stage = LearnerStage::Active;
                 observer.deadline = ctx.now.monotonic + observer.backlog_timeout(ctx.member);
-                send_packets(ctx.replica, link, FromLeader::UpToDate.to_bytes());
+                let up_to_date = ctx.member.encode_up_to_date(ctx.replica.tree.last_zxid());
+                send_packets(ctx.replica, link, up_to_date);
             }
             // The observer acknowledges a transaction of the synchronization, or UPTODATE.
             (LearnerStage::Syncing | LearnerStage::Active, FromLearner::Ack { .. }) => {}

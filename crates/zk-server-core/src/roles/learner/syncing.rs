@@ -279,6 +279,10 @@ impl SyncPhase {
             }
             // The leader would take an answer for the acknowledgement of NEWLEADER. Apache's
             // learners do not answer pings before UPTODATE either.
+            PacketOutcome::Unhandled(FromLeader::Ping {
+                has_only_our_members: true,
+                ..
+            }) => ctx.member.set_only_our_members(true),
             PacketOutcome::Unhandled(FromLeader::Ping { .. }) => {}
             // This is the leader's reply about a client that resumes its session. The server
             // accepts no clients while it synchronizes, so no client waits for this reply.

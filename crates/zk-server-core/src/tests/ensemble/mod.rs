@@ -152,6 +152,8 @@ impl CoreEnsemble {
                 session_timeout_min: TICK * 2,
                 session_timeout_max: TICK * 200,
                 turn_steps: 4,
+                // `resume_request` computes the password from the id.
+                session_passwords: crate::SessionPasswords::APACHE_FOR_ALL,
                 ..CoreConfig::default()
             },
             settings: MemberSettings {

@@ -171,7 +171,7 @@ fn an_observer_never_answers_with_the_result_of_a_request_to_another_server() {
 fn passwords_are_random_only_while_every_member_is_known_to_be_ours() {
     let mut ensemble = CoreEnsemble::new(3, 2);
     ensemble.lose_power();
-    ensemble.core_config.session_passwords = crate::SessionPasswords::RANDOM;
+    ensemble.core_config.session_passwords = crate::SessionPasswords::default();
     let last = ServerId(5);
     let is_open_to_unauthenticated = |ensemble: &mut CoreEnsemble, id| {
         let client = ensemble.connect(id);
@@ -183,5 +183,30 @@ fn passwords_are_random_only_while_every_member_is_known_to_be_ours() {
     ensemble.start_and_run(last, TICK * 3);
     for id in ensemble.ids() {
         assert!(!is_open_to_unauthenticated(&mut ensemble, id), "{id}");
+    }
+}
+
+/// An observer receives no vote from the other observers, and the first regular ping is later.
+#[test]
+fn the_first_session_of_a_restarted_learner_has_a_random_password() {
+    for has_masters in [false, true] {
+        let mut ensemble = CoreEnsemble::with_settings(3, 2, |settings| {
+            settings.has_observer_masters = has_masters
+        });
+        ensemble.run_for(TICK * 3);
+        ensemble.core_config.session_passwords = crate::SessionPasswords::default();
+        for id in [ServerId(5), ensemble.followers()[0]] {
+            ensemble.kill(id);
+            ensemble.start(id);
+            let client = loop {
+                ensemble.run_for(Duration::from_millis(1));
+                let client = ensemble.connect(id);
+                if client.session != SessionId(0) {
+                    break client;
+                }
+            };
+            let guess = ensemble.resume(id, &client);
+            guess.assert_no_session("the password follows from the id");
+        }
     }
 }

@@ -306,6 +306,7 @@ fn members_outside_of_the_file_cannot_change() {
     assert_eq!(
         refused.unwrap_err().to_string(),
         "--set: server.1=x:2888:3888: reconfigEnabled=true needs it in the configuration file, \
-         which is rewritten when the members change"
+         which is rewritten when the members change\n\
+         warning: zoo.cfg:4: server.1 has no effect: --set replaces it"
     );
 }

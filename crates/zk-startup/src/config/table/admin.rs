@@ -36,9 +36,9 @@ pub(super) const KEYS: &[ConfigKey] = &[
                 _ => ConsoleMode::ReadOnly,
             });
         },
-        "What the web console allows, as far as the ACLs do. Not set, it is writable only if the \
-         admin server listens on 127.0.0.1 or ::1 and the browser connects from there, and \
-         otherwise read-only. In every mode, it refuses visitors whom the client ports refuse.",
+        "Switches the web console on. Not set, it is off. Everybody who reaches the admin port can \
+         then read, or also change, the znodes whose ACLs allow that. In every mode, the console \
+         refuses visitors whom the client ports refuse.",
     ),
     key("admin.hostNames", Extension, Names).field(
         |c| List(&mut c.admin.host_names),

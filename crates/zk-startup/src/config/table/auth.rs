@@ -72,17 +72,17 @@ pub(super) const KEYS: &[ConfigKey] = &[
                 c.core.session_passwords = SessionPasswords::APACHE_FOR_ALL;
             }
         },
-        "With TLS or SASL, sessions get random passwords, which Apache's server refuses. With \
-         `true`, each session gets Apache's password when its client connects. Set it in a \
-         rolling restart before you go back to Apache's server.",
+        "If all members are this server, sessions get random passwords, which Apache's server \
+         refuses. With `true`, each session gets Apache's password when its client connects. A \
+         client that sees an ephemeral znode can then end the session that owns it. Set it only \
+         while you may go back to Apache's server.",
     ),
     key("sessionPasswords.secret", Extension, LongSecret).setter(
         None,
         |c, v| c.core.session_passwords = SessionPasswords::with_secret(v.text().as_bytes()),
-        "A secret from which the passwords of sessions are made. All members need the same one, \
-         and none may be Apache's server. Without it, and without TLS or SASL, the passwords \
-         are Apache's, which follow from the session's id: a client that sees an ephemeral znode \
-         can end the session that owns it.",
+        "A secret from which the passwords of sessions are made, in place of random ones. They do \
+         not depend on whether each member has connected. All members need the same secret, and \
+         none may be Apache's server. Sessions end when you set, change or remove it.",
     ),
     key("authProvider.", Property, Text).refused(
         &[

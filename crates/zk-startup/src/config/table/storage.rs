@@ -5,7 +5,6 @@ use crate::config::format::ValueFormat::{AtLeast, Bool, Interval, OneOf, YesNo};
 use crate::config::format::{ANY_INT, KILOBYTES, NON_NEGATIVE, SettingValue};
 use crate::config::key::KeySource::{Extension, File, Property, PropertyOrFlag};
 use crate::config::key::{ConfigKey, KeysWithoutEffect, ensemble_key, key};
-use zk_server_core::SnapshotLogLimit;
 
 pub(super) const KEYS: &[ConfigKey] = &[
     key("forceSync", Property, YesNo { default: true }).field(
@@ -27,8 +26,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
         Some("-1"),
         |c, v| c.storage.log_file_bytes_max = v.kilobytes_to_bytes(),
         "The server starts a new log file when the current one has this many kilobytes. With 0 or \
-         less there is no such limit. A new file also begins with each snapshot, and when a file \
-         of zeros is ready or used up.",
+         less there is no such limit. A new file also begins with each snapshot, when a file of \
+         zeros is ready or used up, and when a file has a 32nd of its disk.",
     ),
     key("closeSessionTxn.enabled", Property, Bool).field(
         |c| Switch(&mut c.core.close_session_paths),
@@ -44,16 +43,11 @@ pub(super) const KEYS: &[ConfigKey] = &[
          bounded as the tree grows. With such a tree, the voters of an ensemble take turns.",
     ),
     key("snapSizeLimitInKb", Property, KILOBYTES).setter(
-        None,
-        |c, v| {
-            let bytes = v.kilobytes_to_bytes().map(u64::from);
-            c.core.snapshot_log_limit = SnapshotLogLimit::Configured(bytes);
-        },
+        Some("4194304"),
+        |c, v| c.core.snapshot_log_bytes_max = v.kilobytes_to_bytes().map(u64::from),
         "The server writes a snapshot in any case after a random number of kilobytes of \
          transactions between half of this and all of it. With 0 or less there is no such limit. \
-         Not set, it is 4194304 if the log's disk has 32 GiB or more at the start. On a smaller \
-         disk, the retained logs get half of the disk, so with three retained snapshots the limit \
-         is a tenth. That limit is never below the length of the last snapshot.",
+         On a small disk, the server writes a snapshot earlier if that frees space.",
     ),
     key("snapshot.trust.empty", Property, Bool).field(
         |c| Switch(&mut c.storage.trusts_empty_snapshot),

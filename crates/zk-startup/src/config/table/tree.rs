@@ -15,7 +15,8 @@ pub(super) const KEYS: &[ConfigKey] = &[
     key("enforceQuota", Property, Bool).field(
         |c| Switch(&mut c.core.enforce_quota),
         "Whether the server refuses writes above a hard quota with QUOTAEXCEEDED. With `false`, \
-         and for soft quotas, it logs a warning.",
+         and for soft quotas, it logs a warning. `zk setquota` and the web console set a hard \
+         quota only with `true`.",
     ),
     key("znode.container.checkIntervalMs", Flag, NON_NEGATIVE).field(
         |c| OptionalMillis(&mut c.core.reaper.check_interval),

@@ -88,3 +88,57 @@ fn relative_paths_and_bytes_above_127_cause_warnings() {
         "zoo.cfg:3: bytes above 127 are read as ISO-8859-1: write \\uXXXX escapes instead";
     assert_eq!(loaded.warnings.first().unwrap(), expected);
 }
+
+#[test]
+fn a_value_with_which_nobody_gets_in_is_named_with_its_line() {
+    for line in [
+        "4lw.commands.whitelist=* # for the monitoring",
+        "4lw.commands.whitelist=\"*\"",
+        "4lw.commands.whitelist=ruok mntr",
+        "4lw.commands.whitelist=stat, RUOK",
+        "DigestAuthenticationProvider.superDigest=super:open-sesame",
+    ] {
+        let [warning] = warnings(line).try_into().unwrap();
+        assert!(
+            warning.starts_with("zoo.cfg:3: ") && !warning.contains("sesame"),
+            "{warning}"
+        );
+    }
+    assert_eq!(warnings("4lw.commands.whitelist=ruok , mntr,*"), [""; 0]);
+}
+
+#[test]
+fn a_jaas_file_with_which_nobody_logs_in_causes_a_warning() {
+    let provider = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
+    for (jaas, expected) in [
+        ("Server { a.B required user_ann=\"a\"; };", None),
+        ("\nServer { a.B required username=\"a\"; };", Some("line 2")),
+        (
+            "server { a.B required user_ann=\"a\"; };",
+            Some("no section"),
+        ),
+    ] {
+        let given = TestSources {
+            file: &format!("{MINIMAL_CONFIG}{provider}"),
+            jvm_flags: "-Djava.security.auth.login.config=/jaas",
+            dynamic_file: Some(jaas),
+            ..EMPTY_SOURCES
+        };
+        let warning = given.load().unwrap().warnings.pop();
+        assert_eq!(warning.is_some(), expected.is_some(), "{warning:?}");
+        assert!(
+            warning
+                .unwrap_or_default()
+                .contains(expected.unwrap_or_default())
+        );
+    }
+}
+
+#[test]
+fn an_error_keeps_the_warning_that_explains_it() {
+    assert_eq!(
+        TestSources::new("datadir=/data\nclientPort=2181").load_error(),
+        "zoo.cfg: dataDir is not set: the directory of snapshots\n\
+         warning: zoo.cfg:1: datadir is not a known key and has no effect: did you mean dataDir?"
+    );
+}

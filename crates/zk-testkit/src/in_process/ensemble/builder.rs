@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -19,6 +18,11 @@ use super::relay::{MemberNetwork, PortRelay};
 use super::{Ensemble, Member, sequences};
 use crate::Error;
 use crate::in_process::server::{remove_containers_at_once, test_config};
+
+/// `initLimit` includes TLS and SASL. After it, the members begin all handshakes again. Without a
+/// timeout for failovers, members wait `syncLimit` for a peer, so a busy machine causes no
+/// election. A dial includes the handshakes of TLS and SASL, so it needs as much time.
+const MEMBER_LINES: &str = "initLimit=600\nsyncLimit=200\nfailover.timeoutMs=0\ncnxTimeout=10000\n";
 
 /// The settings of an [`Ensemble`].
 ///
@@ -36,7 +40,9 @@ use crate::in_process::server::{remove_containers_at_once, test_config};
 pub struct EnsembleBuilder {
     servers: u8,
     observers: u8,
+    lines: String,
     config: Config,
+    removes_containers_at_once: bool,
     sequences: BTreeMap<String, i32>,
     secure: Option<SecureFn>,
 }
@@ -50,24 +56,39 @@ impl EnsembleBuilder {
             servers > 1,
             "an ensemble needs at least two servers; use TestServer for one"
         );
-        let mut config = test_config(Path::new(""));
-        // This time includes TLS and SASL. After it, the members begin all handshakes again.
-        config.quorum.init_limit = 600;
-        config.quorum.sync_limit = 200;
-        // With zero, members wait `syncLimit` for a peer. So a busy machine causes no election.
-        config.quorum.failover_timeout = Duration::ZERO;
-        // A dial includes the handshakes of TLS and SASL, so it needs as much time.
-        config.quorum.election_connect_timeout = config.core.tick * config.quorum.sync_limit;
         Self {
             servers,
             observers: 0,
-            config,
+            lines: String::new(),
+            config: test_config(Path::new(""), MEMBER_LINES, ""),
+            removes_containers_at_once: false,
             sequences: BTreeMap::new(),
             secure: None,
         }
     }
 
-    /// Edits the settings of all members. The ensemble sets directories and membership itself.
+    /// Adds a line to the `zoo.cfg` of all members. The ensemble sets directories, ports and
+    /// membership itself.
+    ///
+    /// ```
+    /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
+    /// let builder = zk_testkit::Ensemble::builder(3).config_line("jute.maxbuffer=4096");
+    /// let ensemble = builder.start().await?;
+    /// assert!(ensemble.client().await?.create("/a", vec![0; 8192]).await.is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # }).unwrap();
+    /// ```
+    ///
+    /// # Panics
+    /// If the server refuses the line.
+    pub fn config_line(mut self, line: &str) -> Self {
+        self.lines.extend([line, "\n"]);
+        self.config = test_config(Path::new(""), MEMBER_LINES, &self.lines);
+        self
+    }
+
+    /// Edits the settings of all members. A later `config_line` would undo that.
+    #[doc(hidden)]
     pub fn settings(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(&mut self.config);
         self
@@ -102,8 +123,9 @@ impl EnsembleBuilder {
     }
 
     /// Lets the leader delete empty containers within a tick, and not after a minute.
-    pub fn remove_containers_at_once(self) -> Self {
-        self.settings(remove_containers_at_once)
+    pub const fn remove_containers_at_once(mut self) -> Self {
+        self.removes_containers_at_once = true;
+        self
     }
 
     /// Creates a directory whose next sequential child gets the number `next`. Use it to test what
@@ -142,6 +164,9 @@ impl EnsembleBuilder {
     pub async fn build(mut self) -> Result<Ensemble, Error> {
         raise_file_limit();
         let (dir, mut client_config) = (tempfile::tempdir()?, ClientConfig::default());
+        if self.removes_containers_at_once {
+            remove_containers_at_once(&mut self.config);
+        }
         if let Some(secure) = self.secure {
             secure(dir.path(), &mut self.config, &mut client_config)?;
         }

@@ -230,6 +230,7 @@ impl Member {
     ///
     /// # Panics
     /// If the member is down.
+    #[doc(hidden)]
     #[must_use]
     pub fn server(&self) -> &RunningServer {
         &self.running_process().server
@@ -248,11 +249,13 @@ impl Member {
     }
 
     /// The settings for the next start.
+    #[doc(hidden)]
     pub const fn config_mut(&mut self) -> &mut Config {
         &mut self.config
     }
 
     /// Replaces the disk for the next start.
+    #[doc(hidden)]
     pub fn set_file_system(&mut self, file_system: Arc<dyn FileSystem>) {
         self.file_system = file_system;
     }

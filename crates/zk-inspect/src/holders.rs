@@ -1,0 +1,248 @@
+//! Finds the clients that hold a lock, a semaphore or a leadership, and those that wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
+use serde::Serialize;
+use zk_client::__private::pipeline;
+use zk_client::{Error, ErrorKind, Result};
+use zk_proto::Zxid;
+use zk_proto::path::join;
+use zk_recipes::__private::{
+    CRON_ELECTION, Contender, ContenderQueue, LockRecipe, SemaphoreDirectories, is_lease_name,
+};
+use zk_recipes::Layout;
+
+use crate::nodes::read_nodes;
+use crate::reader::list_directory;
+use crate::{ChildList, RecipeNode, TreeReader};
+
+/// The holders and the waiters. Both lists are in order, and the reader limits their lengths.
+#[derive(Debug, Serialize)]
+pub struct Holders {
+    /// The path that the clients lock.
+    #[serde(skip)]
+    pub path: String,
+    /// `None` if no znode is left that shows the kind.
+    #[serde(skip)]
+    pub kind: Option<LockRecipe>,
+    /// The number of certain holders.
+    pub holding: usize,
+    /// Whether one more lease exists, whose client may still be waiting.
+    pub has_uncertain_holder: bool,
+    /// The holders, and the uncertain one last.
+    pub holders: Vec<RecipeNode>,
+    /// The number of waiters.
+    pub waiting: usize,
+    /// The waiters, in the order of the queue.
+    pub waiters: Vec<RecipeNode>,
+    /// Whether only some clients use kazoo's names. A waiter may then hold the lock too.
+    pub has_mixed_layouts: bool,
+    /// The error of the first znode that is in no list because the user may not read it.
+    #[serde(skip)]
+    pub refusal: Option<Error>,
+}
+
+/// Reads the lock, election or semaphore at `path`, or the semaphore that `path` is a directory of.
+/// Returns `None` if there is none.
+///
+/// # Errors
+/// The error of a listing or a read.
+pub async fn read_holders(zk: &dyn TreeReader, path: &str) -> Result<Option<Holders>> {
+    if let Some(semaphore) = find_owning_semaphore(zk, path).await? {
+        return semaphore.read(zk).await.map(Some);
+    }
+    for layout in [Layout::Curator, Layout::Kazoo] {
+        if let Some(semaphore) = SemaphoreListing::find(zk, path, layout).await? {
+            return semaphore.read(zk).await.map(Some);
+        }
+    }
+
+    let children = list_directory(zk, path).await?.unwrap_or_default();
+    if children.contains(CRON_ELECTION) {
+        let election = join(path, CRON_ELECTION);
+        let candidates = list_directory(zk, &election).await?.unwrap_or_default();
+        let holders = read_lock(zk, &election, &candidates.names).await?;
+        let kind = Some(LockRecipe::Election);
+        return Ok(Some(Holders { kind, ..holders }));
+    }
+    let is_lock = match children.names.as_slice() {
+        // A directory that has had children may be a lock that is free now.
+        [] => (zk.exists(path).await?).is_some_and(|stat| stat.cversion != 0),
+        names => names.iter().any(|name| Contender::parse(name).is_some()),
+    };
+    match is_lock {
+        true => read_lock(zk, path, &children.names).await.map(Some),
+        false => Ok(None),
+    }
+}
+
+/// Reads the lock or election whose directory has these children.
+pub(crate) async fn read_lock(
+    zk: &dyn TreeReader,
+    path: &str,
+    names: &[String],
+) -> Result<Holders> {
+    let mut queue = ContenderQueue::new(names);
+    if !queue.is_certain() {
+        let czxids = read_czxids(zk, path, &names_of(&queue)).await?;
+        queue.sort_by_zxid(|name| czxids.get(name));
+    }
+    let in_order = names_of(&queue);
+    let (first, others) = in_order.split_at(queue.holder_count());
+    let holders = read_nodes(zk, path, first).await?;
+    let waiters = read_nodes(zk, path, others).await?;
+
+    // A holder that has left since the listing has passed the lock on.
+    let deleted = BTreeSet::from_iter(holders.deleted.into_iter().chain(waiters.deleted));
+    queue.retain(|name| !deleted.contains(name));
+    let holding = queue.holder_count();
+    let holder_names = BTreeSet::from_iter(names_of(&queue).into_iter().take(holding));
+    let nodes = holders.nodes.into_iter().chain(waiters.nodes);
+    let (holder_nodes, waiter_nodes) = nodes.partition(|node| holder_names.contains(&*node.name));
+    let has_other_names = |layout| queue.blind_family(layout).is_some();
+    Ok(Holders {
+        path: path.to_owned(),
+        kind: queue.first().map(|_| queue.recipe()),
+        holding,
+        has_uncertain_holder: false,
+        holders: holder_nodes,
+        waiting: queue.contenders().len() - holding,
+        waiters: waiter_nodes,
+        has_mixed_layouts: has_other_names(Layout::Curator) && has_other_names(Layout::Kazoo),
+        refusal: holders.refusal.or(waiters.refusal),
+    })
+}
+
+/// Returns the semaphore that has `path` as the directory of its queue or of its leases.
+pub(crate) async fn find_owning_semaphore(
+    zk: &dyn TreeReader,
+    path: &str,
+) -> Result<Option<SemaphoreListing>> {
+    let Some((owner, layout)) = SemaphoreDirectories::owner_of(path) else {
+        return Ok(None);
+    };
+    SemaphoreListing::guess(zk, owner, layout).await
+}
+
+/// The names in the two directories of a semaphore.
+pub(crate) struct SemaphoreListing {
+    path: String,
+    layout: Layout,
+    directories: SemaphoreDirectories,
+    leases: ChildList,
+    queue: ChildList,
+}
+
+impl SemaphoreListing {
+    /// Returns `None` if `path` is no semaphore with this layout.
+    pub(crate) async fn find(
+        zk: &dyn TreeReader,
+        path: &str,
+        layout: Layout,
+    ) -> Result<Option<Self>> {
+        let directories = SemaphoreDirectories::new(path, layout);
+        let Some(leases) = list_directory(zk, &directories.leases).await? else {
+            return Ok(None);
+        };
+        // The servers delete the queue's directory while it is empty, if it is a container.
+        let queue = list_directory(zk, &directories.queue).await?;
+        if queue.is_none() && !leases.names.iter().any(|name| is_lease_name(name)) {
+            return Ok(None);
+        }
+        // An application may use the names of the directories for its own locks or data.
+        if leases
+            .names
+            .iter()
+            .any(|name| Contender::parse(name).is_some())
+        {
+            return Ok(None);
+        }
+        if let Some(name) = leases.names.first()
+            && let Some(stat) = zk.exists(join(&directories.leases, name)).await?
+            && stat.ephemeral_owner == 0
+        {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            path: path.to_owned(),
+            layout,
+            directories,
+            leases,
+            queue: queue.unwrap_or_default(),
+        }))
+    }
+
+    /// Like [`find`](Self::find), if only a name suggests a semaphore. Its directories may then
+    /// belong to other users.
+    pub(crate) async fn guess(
+        zk: &dyn TreeReader,
+        path: &str,
+        layout: Layout,
+    ) -> Result<Option<Self>> {
+        match Self::find(zk, path, layout).await {
+            Err(error) if error.kind() == ErrorKind::NoAuth => Ok(None),
+            semaphore => semaphore,
+        }
+    }
+
+    /// Whether the semaphore's own znode has no children, so that a search passes over it.
+    pub(crate) fn is_leaf(&self) -> bool {
+        self.layout == Layout::Kazoo && self.leases.total == 0
+    }
+
+    pub(crate) async fn read(self, zk: &dyn TreeReader) -> Result<Holders> {
+        let mut names = Vec::from_iter(self.leases.names.iter().map(String::as_str));
+        let czxids = read_czxids(zk, &self.directories.leases, &names).await?;
+        names.retain(|name| czxids.contains_key(*name));
+        names.sort_by_key(|name| czxids.get(*name));
+        let mut leases = read_nodes(zk, &self.directories.leases, &names).await?;
+        let queue = read_lock(zk, &self.directories.queue, &self.queue.names).await?;
+
+        // Curator's first waiter creates its lease, and then waits until the leases are few enough.
+        // Our client leaves the same znodes if one of its tasks has a permit and the next one
+        // waits.
+        let mut has_uncertain_holder = false;
+        if let (Layout::Curator, Some(first), Some(&name)) =
+            (self.layout, queue.holders.first(), names.last())
+            && let Some(newest) = zk.exists(join(&self.directories.leases, name)).await?
+        {
+            let is_own = first.session.map(|id| id.0) == Some(newest.ephemeral_owner);
+            has_uncertain_holder = is_own && first.czxid < newest.czxid;
+            if let Some(lease) = leases.nodes.last_mut().filter(|lease| lease.name == name) {
+                lease.may_be_waiting = has_uncertain_holder;
+            }
+        }
+        let lease_count = names.len() - leases.deleted.len() + self.leases.omitted;
+        Ok(Holders {
+            path: self.path,
+            kind: Some(LockRecipe::Semaphore),
+            holding: lease_count.saturating_sub(has_uncertain_holder.into()),
+            has_uncertain_holder,
+            holders: leases.nodes,
+            waiting: queue.holding + queue.waiting + self.queue.omitted,
+            waiters: queue.holders.into_iter().chain(queue.waiters).collect(),
+            has_mixed_layouts: false,
+            refusal: leases.refusal.or(queue.refusal),
+        })
+    }
+}
+
+fn names_of<'a>(queue: &ContenderQueue<'a>) -> Vec<&'a str> {
+    queue.contenders().iter().map(Contender::name).collect()
+}
+
+/// Returns the zxid of each creation, without the znodes that were deleted after the listing.
+async fn read_czxids(
+    zk: &dyn TreeReader,
+    directory: &str,
+    names: &[&str],
+) -> Result<BTreeMap<String, Zxid>> {
+    let read = async |name: &str| {
+        let stat = zk.exists(join(directory, name)).await?;
+        Ok::<_, Error>(stat.map(|stat| (name.to_owned(), stat.czxid)))
+    };
+    let reads = Vec::from_iter(names.iter().map(|name| read(name).boxed()));
+    let czxids: Vec<_> = pipeline(reads).boxed().try_collect().await?;
+    Ok(czxids.into_iter().flatten().collect())
+}

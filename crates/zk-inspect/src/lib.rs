@@ -1,0 +1,19 @@
+//! What `zk` and the web console show of recipes, and how they edit quotas.
+//!
+//! The functions return values, and the two programs only print them. So both name the same
+//! holders. They differ in how much they read, which is the job of their [`TreeReader`].
+
+mod count;
+mod holders;
+mod job_queues;
+mod nodes;
+pub mod quota;
+mod reader;
+mod recipes;
+
+pub use count::ItemCount;
+pub use holders::{Holders, read_holders};
+pub use job_queues::{JobList, JobQueueReport, JobReport, has_job_queue};
+pub use nodes::RecipeNode;
+pub use reader::{ChildList, NameFilter, ReadLimits, TreeReader, or_empty};
+pub use recipes::{RecipeReport, RecipeState, detect_recipe, read_recipe};

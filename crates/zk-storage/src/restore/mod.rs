@@ -1,0 +1,4 @@
+//! Reads an earlier state from data directories, and begins another history from it.
+
+pub(crate) mod stored_history;
+pub(crate) mod target;
