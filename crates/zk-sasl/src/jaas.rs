@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use crate::{ClientLogin, KerberosLogin, ServerLogin};
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
+const USER_PREFIX: &str = "user_";
 
 /// An error in a JAAS file. It never quotes a value.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -41,7 +42,14 @@ struct JaasSection {
 #[derive(Clone)]
 struct LoginModule {
     class: String,
-    options: BTreeMap<String, String>,
+    options: Vec<ModuleOption>,
+}
+
+#[derive(Clone)]
+struct ModuleOption {
+    line: usize,
+    key: String,
+    value: String,
 }
 
 impl JaasFile {
@@ -50,7 +58,11 @@ impl JaasFile {
     /// # Errors
     /// If Java would refuse the file.
     pub fn parse(text: &str, property: impl Fn(&str) -> Option<String>) -> Result<Self, JaasError> {
-        let mut input = JaasReader { text, rest: text };
+        let mut input = JaasReader {
+            rest: text,
+            uncounted: text,
+            line: 1,
+        };
         let mut sections = BTreeMap::new();
         while input.skip_blanks() {
             let (line, name) = (input.line(), input.word("the name of a section")?);
@@ -92,9 +104,32 @@ impl JaasFile {
             let keytab = module.keytab();
             return Ok(Some(ServerLogin::Kerberos { principal, keytab }));
         }
-        let options = section.modules.iter().flat_map(|module| &module.options);
-        let users = options.filter_map(|(key, value)| Some((key.strip_prefix("user_")?, &**value)));
+        let users = section.options().filter_map(ModuleOption::as_user);
         Ok(Some(ServerLogin::digest_md5(users)))
+    }
+
+    /// The passwords in a server's section with which nobody can log in. Java accepts such a file.
+    #[must_use]
+    pub fn find_unused_passwords(&self, section: &str) -> Vec<JaasError> {
+        let section = self.0.get(section).into_iter();
+        let options = Vec::from_iter(section.flat_map(JaasSection::options));
+        let last_options = BTreeMap::from_iter(options.iter().map(|option| (&option.key, option)));
+        let explain = |option: &&ModuleOption| {
+            let ModuleOption { line, key, value } = option;
+            let last = last_options.get(key)?;
+            let message = match option.as_user() {
+                Some(_) if last.value != *value => {
+                    format!("{key} has no effect: line {} repeats it", last.line)
+                }
+                None if key.to_ascii_lowercase().starts_with(USER_PREFIX) => {
+                    format!("{key} has no effect: write {USER_PREFIX} in lower case")
+                }
+                _ => return None,
+            };
+            let line = *line;
+            Some(JaasError { line, message })
+        };
+        options.iter().filter_map(explain).collect()
     }
 
     /// The credentials with which to authenticate. `None` if there is no such section.
@@ -129,6 +164,10 @@ impl fmt::Debug for JaasFile {
 }
 
 impl JaasSection {
+    fn options(&self) -> impl Iterator<Item = &ModuleOption> {
+        self.modules.iter().flat_map(|module| &module.options)
+    }
+
     fn kerberos_module(&self) -> Option<&LoginModule> {
         self.modules
             .iter()
@@ -142,8 +181,10 @@ impl JaasSection {
 }
 
 impl LoginModule {
+    /// The last value wins, as in Java.
     fn option(&self, key: &str) -> Option<String> {
-        self.options.get(key).cloned()
+        let option = self.options.iter().rfind(|option| option.key == key)?;
+        Some(option.value.clone())
     }
 
     fn keytab(&self) -> Option<PathBuf> {
@@ -157,9 +198,18 @@ impl LoginModule {
     }
 }
 
+impl ModuleOption {
+    /// The name and the password in a `user_NAME` option.
+    fn as_user(&self) -> Option<(&str, &str)> {
+        Some((self.key.strip_prefix(USER_PREFIX)?, &self.value))
+    }
+}
+
 struct JaasReader<'a> {
-    text: &'a str,
     rest: &'a str,
+    /// The text from the last call of [`Self::line`] on, and the line on which that text begins.
+    uncounted: &'a str,
+    line: usize,
 }
 
 impl JaasReader<'_> {
@@ -172,14 +222,15 @@ impl JaasReader<'_> {
         if !FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag)) {
             return Err(self.error(format!("expected one of {}", FLAGS.join(", "))));
         }
-        let mut options = BTreeMap::new();
+        let mut options = Vec::new();
         while !self.accept(';') {
             let key = self.word("an option or ;")?;
+            let line = self.line();
             self.expect('=')?;
             let value = self.word("a value in double quotes")?;
             let unset = || self.error(format!("{key} contains a ${{property}} that is not set"));
             let value = expand(&value, property).ok_or_else(unset)?;
-            options.insert(key, value);
+            options.push(ModuleOption { line, key, value });
         }
         Ok(LoginModule { class, options })
     }
@@ -251,12 +302,17 @@ impl JaasReader<'_> {
         Some(text)
     }
 
-    fn line(&self) -> usize {
-        let (read, _) = self.text.split_at(self.text.len() - self.rest.len());
-        1 + read.matches('\n').count()
+    /// The current line. Each part of the text is counted once, because each option needs its line.
+    fn line(&mut self) -> usize {
+        let (read, _) = self
+            .uncounted
+            .split_at(self.uncounted.len() - self.rest.len());
+        self.line += read.matches('\n').count();
+        self.uncounted = self.rest;
+        self.line
     }
 
-    fn error(&self, message: String) -> JaasError {
+    fn error(&mut self, message: String) -> JaasError {
         let line = self.line();
         JaasError { line, message }
     }
@@ -325,6 +381,21 @@ mod tests {
         assert!(file.server_login("Server").unwrap() == expected);
         assert_eq!(file.server_login("Other"), Ok(None));
         assert!(!format!("{file:?} {expected:?}").contains("plain-word"));
+    }
+
+    #[test]
+    fn a_password_that_has_no_effect_is_named_with_its_line() {
+        let text = "Server { M required user_ann=old\nUser_bob=pw user_cy=pw user_cy=pw;\n\
+            M optional user_ann=new user_Ann=other username=a; };";
+        let unused = parse(text).unwrap().find_unused_passwords("Server");
+        let expected = [
+            "line 1: user_ann has no effect: line 3 repeats it",
+            "line 2: User_bob has no effect: write user_ in lower case",
+        ];
+        assert_eq!(
+            Vec::from_iter(unused.iter().map(JaasError::to_string)),
+            expected
+        );
     }
 
     #[test]

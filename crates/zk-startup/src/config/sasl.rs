@@ -73,9 +73,10 @@ impl SettingsResolver<'_> {
             known.clone_from(&password.text);
         }
         if config.membership.is_some() {
-            self.apply_quorum_sasl(&jaas, &mut config.sasl)?;
+            self.apply_quorum_sasl(&jaas, &mut config.sasl, warnings)?;
         }
         self.check_fips_mode(&config.sasl)?;
+        warnings.extend(self.explain_unused_passwords(&jaas, section));
         warnings.extend(self.explain_missing_users(&jaas, section, config));
         if config.sasl.clients.is_some() && !config.core.auth.sasl_enabled {
             warnings.push(
@@ -85,6 +86,12 @@ impl SettingsResolver<'_> {
             );
         }
         Ok(())
+    }
+
+    fn explain_unused_passwords(&self, jaas: &JaasFile, section: &str) -> Vec<String> {
+        let file = self.text_or(JAAS_KEY, "");
+        let unused = jaas.find_unused_passwords(section).into_iter();
+        unused.map(|cause| format!("{file}: {cause}")).collect()
     }
 
     /// Returns a warning if the JAAS file lets no client log in, although it seems meant to.
@@ -107,7 +114,12 @@ impl SettingsResolver<'_> {
         ))
     }
 
-    fn apply_quorum_sasl(&self, jaas: &JaasFile, sasl: &mut SaslConfig) -> Result<(), ConfigError> {
+    fn apply_quorum_sasl(
+        &self,
+        jaas: &JaasFile,
+        sasl: &mut SaslConfig,
+        warnings: &mut Vec<String>,
+    ) -> Result<(), ConfigError> {
         for (needed, key) in QUORUM_KEYS.into_iter().zip(QUORUM_KEYS.into_iter().skip(1)) {
             if let Some(setting) = self.switched_on(key).filter(|_| !self.is_on(needed)) {
                 return Err(setting.conflict(&format!("it needs {needed}=true")));
@@ -123,6 +135,7 @@ impl SettingsResolver<'_> {
             .server_login(name)
             .map_err(|error| self.jaas_error(&error))?;
         sasl.peers = Some(peers.ok_or_else(|| missing(name))?);
+        warnings.extend(self.explain_unused_passwords(jaas, name));
         let name = self.text_or("quorum.auth.learner.saslLoginContext", "QuorumLearner");
         let own = jaas
             .client_login(name)

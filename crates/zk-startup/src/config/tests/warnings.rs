@@ -108,10 +108,14 @@ fn a_value_with_which_nobody_gets_in_is_named_with_its_line() {
 }
 
 #[test]
-fn a_jaas_file_with_which_nobody_logs_in_causes_a_warning() {
+fn a_jaas_file_with_which_a_user_cannot_log_in_causes_a_warning() {
     let provider = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
     for (jaas, expected) in [
         ("Server { a.B required user_ann=\"a\"; };", None),
+        (
+            "Server { a.B required user_ann=a User_bob=b; };",
+            Some("/jaas: line 1: User_bob"),
+        ),
         ("\nServer { a.B required username=\"a\"; };", Some("line 2")),
         (
             "server { a.B required user_ann=\"a\"; };",
