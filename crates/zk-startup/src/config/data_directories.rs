@@ -10,6 +10,7 @@ use super::error::ConfigError;
 use super::load::ConfigSources;
 use super::origin::SettingOrigin;
 use super::settings::{Setting, collect_settings};
+use super::table;
 
 const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
 
@@ -73,6 +74,8 @@ fn check_name(setting: &Setting) -> Result<Option<Correction>, ConfigError> {
         "the comment would be a part of the path: move it to a line of its own".to_owned()
     } else if path.starts_with(QUOTES) || path.ends_with(QUOTES) {
         "the quotes would be a part of the path: remove them".to_owned()
+    } else if contains_setting(path) {
+        "the next setting would be a part of the path: move it to a line of its own".to_owned()
     } else if let Some((start, _)) = before_remark.filter(|(start, _)| has_logs(start)) {
         format!("there is data in {start}, but the rest of the line would be a part of the path")
     } else {
@@ -80,6 +83,14 @@ fn check_name(setting: &Setting) -> Result<Option<Correction>, ConfigError> {
     };
     let remedy = "if you mean this name, create the directory";
     Err(setting.conflict(&format!("{mistake}; {remedy}")))
+}
+
+/// Two lines become one after a backslash, or if a script appends to an unfinished line.
+fn contains_setting(path: &str) -> bool {
+    path.split_once('=').is_some_and(|(before, _)| {
+        let without_id = before.trim_end_matches(|last: char| last.is_ascii_digit());
+        table::keys().any(|key| without_id.ends_with(key.name))
+    })
 }
 
 /// Whether Apache's server takes a byte order mark for a part of the key, and so ignores the line.
@@ -135,6 +146,8 @@ mod tests {
             ("data\"", "quotes"),
             ("data#SSD", "there is data in"),
             ("data;", "there is data in"),
+            ("dataclientPort=2181", "the next setting"),
+            ("dataserver.1=a:1:2", "the next setting"),
         ] {
             for key in ["dataDir", "dataLogDir"] {
                 let text = format!("dataDir=@/other\n{key}=@/{name}");
@@ -144,7 +157,7 @@ mod tests {
                 assert_eq!(check(&text, &["data", name]), Ok(Vec::new()));
             }
         }
-        for name in ["Ann's data/c#", "data2", "data/new one"] {
+        for name in ["Ann's data/c#", "data2", "data/new one", "env=prod"] {
             let text = format!("dataDir=@/{name}");
             assert_eq!(check(&text, &["data"]), Ok(Vec::new()));
         }

@@ -79,13 +79,18 @@ pub(super) fn parse_members(text: &str) -> Result<EnsembleConfig, String> {
 /// # Errors
 /// The reason, if a line is invalid or a key is repeated.
 pub fn parse_distinct_members(text: &str) -> Result<EnsembleConfig, String> {
+    explain_repeated_key(text).map_or_else(|| parse_members(text), Err)
+}
+
+/// Names the first line that overrides an earlier one.
+pub(super) fn explain_repeated_key(text: &str) -> Option<String> {
     let mut keys = BTreeSet::new();
     for Property { line, key, .. } in parse_text(text).iter().flatten() {
         if !keys.insert(key.clone()) {
-            return Err(format!("line {line}: {key} is repeated"));
+            return Some(format!("line {line}: {key} is repeated"));
         }
     }
-    parse_members(text)
+    None
 }
 
 fn parse_text(text: &str) -> Result<Vec<Property>, PropertyError> {

@@ -9,7 +9,7 @@ use super::membership_files::{own_line_path, parse_own_line, proposed_file_path}
 use super::membership_overlay::{MEMBERSHIP_OVERLAY_FILE, apply_overlay};
 use super::origin::SettingOrigin;
 use super::port_settings::PortSettings;
-use super::properties::parse_members;
+use super::properties::{explain_repeated_key, parse_members};
 use super::settings::{self, CollectedSettings, Setting};
 use super::table;
 use super::{Config, ListenAddress, Membership, ServerId};
@@ -69,6 +69,7 @@ fn resolve_settings(
         settings.warn_of_ensemble_keys(&mut warnings);
     }
     settings.warn_of_membership(&config, &mut warnings);
+    warnings.extend(settings.explain_repeated_member()?);
     let own_line = match (&config.membership, &ensemble) {
         (Some(membership), _) => Some((membership.id, membership.own_server().clone())),
         // A server that runs alone uses the line of the only server.
@@ -221,6 +222,16 @@ impl SettingsResolver<'_> {
             Some(version) => ensemble.with_version(Zxid(version.cast_signed())),
             None => ensemble,
         })
+    }
+
+    fn explain_repeated_member(&self) -> Result<Option<String>, ConfigError> {
+        let Some(file) = self.get("dynamicConfigFile") else {
+            return Ok(None);
+        };
+        let path = file.value.text();
+        let text = self.read(Path::new(path))?.unwrap_or_default();
+        let cause = explain_repeated_key(&text);
+        Ok(cause.map(|cause| format!("{path}: {cause}, so its earlier line has no effect")))
     }
 
     fn check_addresses(&self, ensemble: &EnsembleConfig) -> Result<(), ConfigError> {
@@ -473,7 +484,7 @@ impl SettingsResolver<'_> {
         let is_everywhere = matches!(set_address, ListenAddress::Any | ListenAddress::AnyIpv4);
         let fits_address = is_everywhere || set_address == address;
         let replaced = match self.get("clientPort") {
-            Some(setting) => Some(setting).filter(|_| set_port != port || !fits_address),
+            Some(setting) => (set_port != port || !fits_address).then_some(setting),
             None if address != ListenAddress::Any => None,
             None => self
                 .get("clientPortAddress")
