@@ -93,3 +93,33 @@ async fn a_reload_takes_valid_files_and_keeps_the_old_ones_otherwise() {
     connect(&client, "by-other-ca").await.unwrap();
     assert_result(connect(&client, "server").await, "unknown CA", "old CA");
 }
+
+#[tokio::test]
+async fn the_second_block_of_a_bundle_counts_or_is_refused() {
+    let first = String::from_utf8(read("other-ca")).unwrap();
+    let second = String::from_utf8(read("ca")).unwrap();
+    let bundle = join("ca");
+    let settings = || config("client").trust_store(bundle.path());
+
+    for text in [
+        format!("{}{second}", first.trim_end()),
+        format!("\u{feff}{first}\u{feff}{second}"),
+        format!("{first}--- BEGIN of our CAs ---\n{second}"),
+    ] {
+        fs::write(&bundle, text).unwrap();
+        for client in [load_pem(settings()), ClientTls::load_java(settings())] {
+            connect(&client.unwrap(), "server").await.unwrap();
+        }
+    }
+    for malformed in [
+        second.replacen("-----", "----", 1),
+        second.replace("-----", "—–"),
+        second.replace("-----BEGIN CERTIFICATE-----", ""),
+        second.replace("-----END CERTIFICATE-----", "") + &first,
+    ] {
+        fs::write(&bundle, format!("{first}{malformed}")).unwrap();
+        for client in [load_pem(settings()), ClientTls::load_java(settings())] {
+            assert_result(client, "malformed PEM", &malformed);
+        }
+    }
+}

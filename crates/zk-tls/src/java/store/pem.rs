@@ -4,9 +4,8 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, P
 
 use super::password::try_password;
 use super::{CertificateRole, StoreEntries};
-use crate::files::decode_pem;
+use crate::files::{PEM_BEGIN, decode_pem};
 
-const BEGIN: &str = "-----BEGIN ";
 const CANNOT_DECRYPT: &str = "the password of the key is wrong, or its cipher is not supported; \
     convert it with: openssl pkcs8 -topk8 -v2 aes-256-cbc -in FILE";
 
@@ -36,10 +35,10 @@ pub(super) fn read(content: &[u8], password: &str, into: &mut StoreEntries) -> R
     Ok(())
 }
 
-/// Refuses a block without its end, which the parser skips. A writer may still be at work.
+/// Refuses a block that the parser skips. A writer may still be at work.
 pub(crate) fn parse_blocks(content: &[u8]) -> Result<Vec<pem::Pem>, &'static str> {
-    let text = decode_pem(content);
-    let begun = text.matches(BEGIN);
+    let text = decode_pem(content)?;
+    let begun = text.matches(PEM_BEGIN);
     // The parser's error may quote a part of a key.
     let blocks = pem::parse_many(&text).ok();
     blocks
