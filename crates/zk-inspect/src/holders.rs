@@ -19,7 +19,7 @@ use crate::{ChildList, RecipeNode, TreeReader};
 
 /// The holders and the waiters. Both lists are in order, and the reader limits their lengths.
 #[derive(Debug, Serialize)]
-pub struct Holders {
+pub struct HoldersAndWaiters {
     /// The path that the clients lock.
     #[serde(skip)]
     pub path: String,
@@ -48,7 +48,7 @@ pub struct Holders {
 ///
 /// # Errors
 /// The error of a listing or a read.
-pub async fn read_holders(zk: &dyn TreeReader, path: &str) -> Result<Option<Holders>> {
+pub async fn read_holders(zk: &dyn TreeReader, path: &str) -> Result<Option<HoldersAndWaiters>> {
     if let Some(semaphore) = find_owning_semaphore(zk, path).await? {
         return semaphore.read(zk).await.map(Some);
     }
@@ -64,7 +64,7 @@ pub async fn read_holders(zk: &dyn TreeReader, path: &str) -> Result<Option<Hold
         let candidates = list_directory(zk, &election).await?.unwrap_or_default();
         let holders = read_lock(zk, &election, &candidates.names).await?;
         let kind = Some(LockRecipe::Election);
-        return Ok(Some(Holders { kind, ..holders }));
+        return Ok(Some(HoldersAndWaiters { kind, ..holders }));
     }
     let is_lock = match children.names.as_slice() {
         // A directory that has had children may be a lock that is free now.
@@ -82,7 +82,7 @@ pub(crate) async fn read_lock(
     zk: &dyn TreeReader,
     path: &str,
     names: &[String],
-) -> Result<Holders> {
+) -> Result<HoldersAndWaiters> {
     let mut queue = ContenderQueue::new(names);
     if !queue.is_certain() {
         let czxids = read_czxids(zk, path, &names_of(&queue)).await?;
@@ -101,7 +101,7 @@ pub(crate) async fn read_lock(
     let nodes = holders.nodes.into_iter().chain(waiters.nodes);
     let (holder_nodes, waiter_nodes) = nodes.partition(|node| holder_names.contains(&*node.name));
     let has_other_names = |layout| queue.blind_family(layout).is_some();
-    Ok(Holders {
+    Ok(HoldersAndWaiters {
         path: path.to_owned(),
         kind: queue.first().map(|_| queue.recipe()),
         holding,
@@ -191,7 +191,7 @@ impl SemaphoreListing {
         self.layout == Layout::Kazoo && self.leases.total == 0
     }
 
-    pub(crate) async fn read(self, zk: &dyn TreeReader) -> Result<Holders> {
+    pub(crate) async fn read(self, zk: &dyn TreeReader) -> Result<HoldersAndWaiters> {
         let mut names = Vec::from_iter(self.leases.names.iter().map(String::as_str));
         let czxids = read_czxids(zk, &self.directories.leases, &names).await?;
         names.retain(|name| czxids.contains_key(*name));
@@ -214,7 +214,7 @@ impl SemaphoreListing {
             }
         }
         let lease_count = names.len() - leases.deleted.len() + self.leases.omitted;
-        Ok(Holders {
+        Ok(HoldersAndWaiters {
             path: self.path,
             kind: Some(LockRecipe::Semaphore),
             holding: lease_count.saturating_sub(has_uncertain_holder.into()),

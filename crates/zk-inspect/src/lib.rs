@@ -12,7 +12,7 @@ mod reader;
 mod recipes;
 
 pub use count::ItemCount;
-pub use holders::{Holders, read_holders};
+pub use holders::{HoldersAndWaiters, read_holders};
 pub use job_queues::{JobList, JobQueueReport, JobReport, has_job_queue};
 pub use nodes::RecipeNode;
 pub use reader::{ChildList, NameFilter, ReadLimits, TreeReader, or_empty};

@@ -19,7 +19,7 @@ const NODES_SEARCHED_MAX: usize = 10_000;
 
 /// A stored quota.
 #[derive(Debug)]
-pub struct Quota {
+pub struct StoredQuota {
     /// The limits.
     pub limits: QuotaText,
     /// The version of the limits.
@@ -52,11 +52,11 @@ pub fn quota_directory(path: &str) -> String {
 }
 
 /// Returns `None` if `path` has no quota of its own.
-pub async fn read_quota(zk: &Handle, path: &str) -> Result<Option<Quota>> {
+pub async fn read_quota(zk: &Handle, path: &str) -> Result<Option<StoredQuota>> {
     let directory = quota_directory(path);
     let read = |name| zk.get(join(&directory, name)).optional().into_future();
     let (limits, stats) = try_join(read(LIMITS_NODE_NAME), read(STATS_NODE_NAME)).await?;
-    Ok(limits.map(|limits| Quota {
+    Ok(limits.map(|limits| StoredQuota {
         limits: QuotaText::parse(&limits.data),
         version: limits.stat.version,
         usage: stats.map(|stats| QuotaText::parse(&stats.data)),

@@ -17,7 +17,9 @@ use zk_recipes::queue::QueueFormat;
 use crate::holders::{SemaphoreListing, find_owning_semaphore, read_lock};
 use crate::job_queues::{is_job_directory, is_job_queue, read_job_queue};
 use crate::nodes::read_nodes;
-use crate::{ChildList, Holders, ItemCount, JobQueueReport, RecipeNode, TreeReader, or_empty};
+use crate::{
+    ChildList, HoldersAndWaiters, ItemCount, JobQueueReport, RecipeNode, TreeReader, or_empty,
+};
 
 /// A longer status of a scheduled job is not shown. The recipe writes at most a few kilobytes.
 const CRON_STATUS_BYTES_MAX: usize = 16 * 1024;
@@ -49,13 +51,13 @@ pub struct RecipeReport {
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum RecipeState {
     /// A mutex, a leader selector, or kazoo's election.
-    Lock(Holders),
+    Lock(HoldersAndWaiters),
     /// A lock with a reader, or with Curator's name for a writer.
-    ReadWriteLock(Holders),
+    ReadWriteLock(HoldersAndWaiters),
     /// A leader latch.
-    Election(Holders),
+    Election(HoldersAndWaiters),
     /// A semaphore.
-    Semaphore(Holders),
+    Semaphore(HoldersAndWaiters),
     /// A plain queue.
     Queue {
         /// The number of items.
@@ -192,7 +194,7 @@ async fn is_ephemeral(zk: &dyn TreeReader, path: &str) -> Result<bool> {
     }
 }
 
-fn to_report(holders: Holders) -> Option<RecipeReport> {
+fn to_report(holders: HoldersAndWaiters) -> Option<RecipeReport> {
     let path = holders.path.clone();
     let state = match holders.kind? {
         LockRecipe::Lock => RecipeState::Lock(holders),

@@ -62,7 +62,7 @@ impl From<&AttemptEnd> for WorkEnd {
 
 /// The decision after an attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Restart {
+pub(crate) struct RestartDecision {
     /// The time until this member tries again.
     pub(crate) delay: Duration,
     /// The work keeps failing here, so this member should decline it.
@@ -117,7 +117,12 @@ impl RestartPolicy {
     }
 
     /// An attempt has ended after the application has worked for `run_time`.
-    pub(crate) fn on_end(&mut self, end: WorkEnd, run_time: Duration, now: Instant) -> Restart {
+    pub(crate) fn on_end(
+        &mut self,
+        end: WorkEnd,
+        run_time: Duration,
+        now: Instant,
+    ) -> RestartDecision {
         if run_time >= HEALTHY_RUN_TIME {
             self.backoffs = 0;
             self.failures = 0;
@@ -137,7 +142,7 @@ impl RestartPolicy {
                 }
             },
         };
-        Restart { delay, hands_over }
+        RestartDecision { delay, hands_over }
     }
 
     fn delay_campaign(&mut self, end: WorkEnd, run_time: Duration, now: Instant) -> Duration {
@@ -181,7 +186,7 @@ mod tests {
         for (row, &(end, run_time_ms, delay_ms, hands_over)) in rows.iter().enumerate() {
             let delay = Duration::from_millis(delay_ms);
             let restart = policy.on_end(end, Duration::from_millis(run_time_ms), now());
-            assert_eq!(restart, Restart { delay, hands_over }, "row {row}");
+            assert_eq!(restart, RestartDecision { delay, hands_over }, "row {row}");
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::Serialize;
-use zk_inspect::{Holders, RecipeNode, read_holders};
+use zk_inspect::{HoldersAndWaiters, RecipeNode, read_holders};
 use zk_proto::SessionId;
 use zk_recipes::__private::LockRecipe;
 
@@ -75,7 +75,7 @@ pub(crate) async fn print_holders(session: &CliSession, out: Printer, path: &str
 }
 
 /// Returns a text such as "1 holding, 3 waiting".
-pub(super) fn describe_counts(holders: &Holders) -> String {
+pub(super) fn describe_counts(holders: &HoldersAndWaiters) -> String {
     let (holding, waiting) = (holders.holding, holders.waiting);
     match holders.has_uncertain_holder {
         true => format!("{holding} or {} holding, {waiting} waiting", holding + 1),

@@ -7,8 +7,8 @@ use futures::future::join_all;
 use serde_json::json;
 use zk_client::Handle;
 use zk_inspect::quota::{
-    Quota, QuotaRefusal, delete_quota, find_refusal, quota_directory, read_enforcement, read_quota,
-    write_limits,
+    QuotaRefusal, StoredQuota, delete_quota, find_refusal, quota_directory, read_enforcement,
+    read_quota, write_limits,
 };
 use zk_proto::quota::{LIMITS_NODE_NAME, QUOTA_PATH, QuotaValues, UNLIMITED};
 use zk_survey::ServerSurvey;
@@ -49,7 +49,7 @@ fn change_limits(limits: QuotaValues, changes: [Option<i64>; 4]) -> QuotaValues 
 
 pub(super) async fn list(session: &CliSession, out: Printer, path: &str) -> Result {
     let (zk, absolute) = (session.root_handle(), session.prepend_chroot(path));
-    let Some(Quota {
+    let Some(StoredQuota {
         limits,
         usage: Some(stats),
         ..
