@@ -1,11 +1,5 @@
 //! The suites that `cargo xtask` runs. They are one binary, because they share scenarios.
-#![expect(
-    clippy::disallowed_methods,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    reason = "tests"
-)]
+#![expect(clippy::disallowed_methods, reason = "tests")]
 
 mod common;
 mod conformance;

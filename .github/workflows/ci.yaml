@@ -48,7 +48,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: rustup default 1.95
+      - run: rustup default 1.100
       - uses: Swatinem/rust-cache@v2
       - run: cargo test --locked --no-fail-fast
 
@@ -60,7 +60,7 @@ jobs:
       run: {shell: bash, working-directory: tests/application}
     steps:
       - uses: actions/checkout@v4
-      - run: rustup default 1.95 && cp ../../Cargo.lock .
+      - run: rustup default 1.100 && cp ../../Cargo.lock .
       - uses: Swatinem/rust-cache@v2
         with: {workspaces: tests/application}
       - run: cargo test --features container -- --skip in_containers

@@ -3,7 +3,7 @@
 //!
 //! `cargo xtask test containers` builds the image `zk-server` and runs them.
 //! `ZK_TESTS_IMAGE` names another image for the servers, such as `zookeeper:3.9`.
-#![expect(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests")]
+#![expect(clippy::disallowed_methods, reason = "tests")]
 
 mod applications;
 mod common;

@@ -20,8 +20,6 @@ use zk_client::{Client, ErrorKind};
     unused_variables,
     clippy::disallowed_methods,
     clippy::disallowed_types,
-    clippy::print_stdout,
-    clippy::indexing_slicing,
     reason = "examples omit their application"
 )]
 mod examples {

@@ -1,5 +1,4 @@
 //! Uses our recipes on request. `tests/src/agent.rs` describes the arguments and the requests.
-#![expect(clippy::print_stdout, reason = "prints the answers")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -6,10 +6,6 @@
     clippy::disallowed_methods,
     reason = "starts processes and writes their files"
 )]
-#![expect(
-    clippy::print_stdout,
-    reason = "names the directories that a failed test keeps"
-)]
 
 mod agent;
 mod attacks;

@@ -22,7 +22,7 @@ runs:
         --volume /var/run/docker.sock:/var/run/docker.sock --volume /tmp:/tmp
         --volume /usr/bin/docker:/usr/local/bin/docker:ro
         --volume "$RUNNER_TEMP/bin/micromamba:/usr/local/bin/micromamba:ro"
-        --volume "$PWD:$PWD" --workdir "$PWD" rust:1.95-bookworm
+        --volume "$PWD:$PWD" --workdir "$PWD" rust:1.100-bookworm
         bash -c 'git config --global safe.directory "*" && rustup component add clippy rustfmt
         && rustup target add aarch64-unknown-linux-gnu
         && CARGO_HOME=/tmp/cargo ${{ inputs.command }}'

@@ -37,7 +37,7 @@ const COOKIE_NAME: &str = "zk-console";
 /// A session keeps the name and the password.
 const LOGIN_BYTES_MAX: usize = 4096;
 /// A session ends if its browser sends no request for this time.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(15);
 /// When a browser loads the page again, it leaves and returns within this time.
 const RELOAD_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Opening a session is a write, so it waits for the links and the disks of a quorum.

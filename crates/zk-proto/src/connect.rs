@@ -219,9 +219,9 @@ pub fn session_password(session: SessionId) -> [u8; PASSWORD_BYTES] {
     const JAVA_RANDOM_MASK: u64 = (1 << 48) - 1;
     let mut state = ((session.0 ^ 0xB341_5C00) as u64 ^ JAVA_RANDOM_MULTIPLIER) & JAVA_RANDOM_MASK;
     let mut password = [0; PASSWORD_BYTES];
-    for word in password.chunks_exact_mut(4) {
+    for word in password.as_chunks_mut::<4>().0 {
         state = state.wrapping_mul(JAVA_RANDOM_MULTIPLIER).wrapping_add(0xB) & JAVA_RANDOM_MASK;
-        word.copy_from_slice(&((state >> 16) as u32).to_le_bytes());
+        *word = ((state >> 16) as u32).to_le_bytes();
     }
     password
 }

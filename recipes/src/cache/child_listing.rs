@@ -109,7 +109,7 @@ impl ChildReader<'_> {
             let nodes = page.children.iter().filter_map(|child| child.node.as_ref());
             let bytes: usize = nodes.map(|node| node.data.len()).sum();
             let spend = |left: usize| left.checked_sub(bytes);
-            let spent = self.bytes_left.fetch_update(Relaxed, Relaxed, spend);
+            let spent = self.bytes_left.try_update(Relaxed, Relaxed, spend);
             if spent.is_err() {
                 return Err(self.too_large_error.clone());
             }

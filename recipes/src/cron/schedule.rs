@@ -18,7 +18,7 @@ use crate::support::clock::{from_unix_ms, to_unix_ms};
 ///
 /// ```
 /// # use {std::time::{Duration, UNIX_EPOCH}, zk_recipes::Schedule};
-/// let hour = Duration::from_secs(3600);
+/// let hour = Duration::from_hours(1);
 /// let schedule = Schedule::every(hour)?;
 /// assert_eq!(schedule.next_after(UNIX_EPOCH + hour / 2), Some(UNIX_EPOCH + hour));
 /// assert_eq!(schedule.to_string(), "every 1h");

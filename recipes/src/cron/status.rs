@@ -12,14 +12,14 @@ use crate::handler::{JobError, RetryAdvice};
 use crate::support::arguments::DURATION_MAX;
 use crate::support::attempts::exponential_backoff;
 
-const BACKOFF_MAX: Duration = Duration::from_secs(3600);
+const BACKOFF_MAX: Duration = Duration::from_hours(1);
 
 /// A clock that has gone back by more than this was corrected, as in cron(8). After a shorter step,
 /// the job waits, so that it repeats no time.
-pub(super) const CLOCK_STEP_MAX: Duration = Duration::from_secs(3 * 3600);
+pub(super) const CLOCK_STEP_MAX: Duration = Duration::from_hours(3);
 
 /// An instance's clock confirms the ensemble's if they differ by at most this.
-const CONFIRMING_SKEW_MAX: Duration = Duration::from_secs(300);
+const CONFIRMING_SKEW_MAX: Duration = Duration::from_mins(5);
 
 /// Limits the size of the znode.
 const ERROR_CHARS_MAX: usize = 500;

@@ -39,6 +39,7 @@ impl<P> Candidate<P> {
     }
 
     /// The instance.
+    #[must_use]
     pub fn instance(&self) -> &ServiceInstance<P> {
         &self.instance
     }

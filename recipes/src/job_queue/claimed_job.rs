@@ -35,7 +35,7 @@ use crate::support::clock::from_unix_ms;
 use crate::support::environment::{host_name, rng};
 
 /// A job that no worker can decode becomes a dead letter after this time.
-const UNDECODABLE_AGE_MAX: Duration = Duration::from_secs(86_400);
+const UNDECODABLE_AGE_MAX: Duration = Duration::from_hours(24);
 
 const CRASH_MESSAGE: &str = "the attempt has no result: its worker has crashed, has lost its \
                              session, or could not store the result";

@@ -28,7 +28,7 @@ options! {
         backoff(Duration): Duration = Duration::from_secs(1), as "humantime_serde";
         /// Sets the longest delay before a retry. Once the backoff has reached it, each delay is a
         /// random time between half of this value and this value. Default: `1h`.
-        max_backoff(Duration): Duration = Duration::from_secs(3600), as "humantime_serde";
+        max_backoff(Duration): Duration = Duration::from_hours(1), as "humantime_serde";
         /// Sets the time after which an attempt is stopped and counts as failed, unless its handler
         /// [extends](crate::Job::extend) it. Default: no limit.
         timeout(Duration): Option<Duration> = None, as "humantime_serde";

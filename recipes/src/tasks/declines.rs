@@ -37,11 +37,11 @@ pub(super) const WAITING_DECLINES_MAX: usize = 1000;
 /// The lifetime of a first decline. It outlasts an outage of a minute, so such an outage does not
 /// double it. The division is then even again within two minutes after the outage.
 const LIFETIME_MIN: Duration = Duration::from_secs(90);
-const LIFETIME_MAX: Duration = Duration::from_secs(86_400);
+const LIFETIME_MAX: Duration = Duration::from_hours(24);
 
 /// A member remembers an expired decline for this time. A failure after that probably has another
 /// cause, so its decline starts with the shortest lifetime again.
-const EXPIRED_MEMORY: Duration = Duration::from_secs(3600);
+const EXPIRED_MEMORY: Duration = Duration::from_hours(1);
 
 /// The numbers of all declines, by the name of the work and the id of the member.
 #[derive(Debug, Default)]

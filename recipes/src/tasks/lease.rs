@@ -80,7 +80,7 @@ options! {
 /// ```
 /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
 /// # zk_testkit::run_example(async |zk, _| {
-/// let lease = TimeLease::new(&zk, "/leases/device", "host-1", Duration::from_secs(3600));
+/// let lease = TimeLease::new(&zk, "/leases/device", "host-1", Duration::from_hours(1));
 /// if let Some(lease) = lease.try_acquire().await? {
 ///     lease.run(async { /* use the device */ }).await?;
 /// }
@@ -472,7 +472,7 @@ impl TimeLease {
 /// ```
 /// # use {std::time::Duration, zk_recipes::{tasks::*, *}};
 /// # zk_testkit::run_example(async |zk, _| {
-/// let lease = TimeLease::new(&zk, "/leases/cleanup", "host-1", Duration::from_secs(3600));
+/// let lease = TimeLease::new(&zk, "/leases/cleanup", "host-1", Duration::from_hours(1));
 /// let guard: TimeLeaseGuard = lease.try_acquire().await?.unwrap();
 /// guard.commit(zk.txn().create("/cleaned", "")).await?;
 /// guard.release().await?; // other clients can acquire the lease
@@ -553,7 +553,7 @@ mod tests {
     fn a_record_of_kazoo_round_trips() {
         let text = r#"{"version": 1, "holder": "host-1", "end": "2030-01-31T12:00:00"}"#;
         let record = serde_json::from_str::<LeaseRecord>(text).unwrap();
-        let end = UNIX_EPOCH + Duration::from_secs(1_896_091_200);
+        let end = UNIX_EPOCH + Duration::from_hours(526692);
         let before = end - Duration::from_secs(1);
         assert!(record.is_free("host-1", before).unwrap());
         assert!(!record.is_free("host-2", before).unwrap());

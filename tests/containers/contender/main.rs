@@ -10,11 +10,7 @@
 //! | `sees` | the value in a cache, or the number of its members |
 //! | `requests` | always 1 |
 //! | `receives` | a value that no other request may receive |
-#![expect(
-    clippy::disallowed_methods,
-    clippy::print_stdout,
-    reason = "a program for tests"
-)]
+#![expect(clippy::disallowed_methods, reason = "a program for tests")]
 
 use std::fmt::Display;
 use std::ops::Deref;

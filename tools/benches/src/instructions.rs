@@ -32,7 +32,7 @@ use crate::{read_output, repository_root, scratch_directory};
 const RECORD_FILE: &str = "tools/benches/instructions.json";
 /// A count may exceed the recorded one by this much.
 const TOLERANCE_PERCENT: f64 = 3.0;
-const TICK: Duration = Duration::from_secs(600);
+const TICK: Duration = Duration::from_mins(10);
 /// Reads and writes use as many znodes, bytes and requests in flight as the timed benchmarks.
 const ZNODES: usize = 1_000;
 const VALUE: [u8; 1024] = [b'v'; 1024];

@@ -47,7 +47,7 @@ use crate::trace::{Trace, TraceLevel};
 const FAULTS_MIN: u64 = 10;
 /// The latest time for the end of faults. Some simulations never reach the smallest number, because
 /// the only allowed kind of fault cannot happen there.
-const FAULT_PHASE_DEADLINE: Duration = Duration::from_secs(600);
+const FAULT_PHASE_DEADLINE: Duration = Duration::from_mins(10);
 /// The largest number of events in a simulation. A simulation with more events never ends.
 const EVENTS_MAX: u64 = 5_000_000;
 /// The time between two checks whether all servers and clients work.

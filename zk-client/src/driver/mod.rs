@@ -68,7 +68,7 @@ const DRAIN_TIMEOUT_ON_DROP: Duration = Duration::from_secs(5);
 const UNREAD_STATE_CHANGES_MAX: usize = 64;
 
 /// The longest time for which the task sets its timer.
-const TIMER_WAIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const TIMER_WAIT_MAX: Duration = Duration::from_hours(24);
 
 /// The channels between the handles and a running task.
 pub(crate) struct DriverChannels {

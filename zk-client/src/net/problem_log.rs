@@ -17,7 +17,7 @@ use super::connect_string::HostPort;
 use super::host_list::ServerAddress;
 
 /// A problem that returns after this time without it is another incident, with its own warning.
-const INCIDENT_GAP: Duration = Duration::from_secs(10 * 60);
+const INCIDENT_GAP: Duration = Duration::from_mins(10);
 
 /// A problem that further attempts do not solve.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

@@ -87,7 +87,7 @@ fn requests_message(conn: ConnId, requests: impl IntoIterator<Item = Request>) -
 
 #[tokio::test]
 async fn an_idle_loop_does_not_wake_up_after_years() {
-    const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+    const YEAR: Duration = Duration::from_hours(365 * 24);
     let driver = standalone_driver(ServerClock::started_before(3 * YEAR)).await;
     let mut running = pin!(driver.run());
     let mut iterations = 0;

@@ -22,7 +22,7 @@ const QUANTILES: &[u64] = &[500, 900, 990];
 /// The upper bounds of histograms are the powers of two up to this one, about 65 s.
 const BUCKET_EXPONENT_MAX: u32 = 16;
 /// Quantiles are calculated from the values of at least this time.
-const QUANTILE_WINDOW: Duration = Duration::from_secs(600);
+const QUANTILE_WINDOW: Duration = Duration::from_mins(10);
 /// The time between two points at which the window can begin.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
 

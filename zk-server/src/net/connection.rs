@@ -77,7 +77,7 @@ const WRITE_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the remaining replies of a client that has closed its session. Other clients get
 /// only [`LINGER_TIMEOUT`]: they can resume the session elsewhere, and the server ignores their
 /// pings here.
-const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+const LAST_REPLIES_TIMEOUT: Duration = Duration::from_mins(5);
 
 thread_local! {
     /// The empty buffer of the last connection that has written all its output. An idle connection

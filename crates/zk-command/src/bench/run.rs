@@ -164,7 +164,7 @@ pub(crate) fn run(
     let start = ProcessUsage::of_processes(&args.pids)?;
     let started = Instant::now();
     phases.send_replace(BenchPhase::Measure);
-    let limit = Some(args.duration).filter(|_| args.workload != Workload::Fill);
+    let limit = (args.workload != Workload::Fill).then_some(args.duration);
     wait_showing_progress(&shared, "measuring", &threads, limit);
     let elapsed = started.elapsed();
     let end = ProcessUsage::of_processes(&args.pids)?;

@@ -92,7 +92,7 @@ impl Default for AdminConfig {
             idle_timeout: Duration::from_secs(30),
             is_snapshot_enabled: true,
             is_restore_enabled: true,
-            rate_limit_interval: Duration::from_secs(300),
+            rate_limit_interval: Duration::from_mins(5),
             trusts_root_acl: false,
             trusts_every_caller: false,
             forces_https: false,

@@ -65,7 +65,7 @@ impl Default for StorageConfig {
             is_purge_enabled: true,
             purge_interval: None,
             retained_snapshots: NonZeroUsize::new(3).expect("not zero"),
-            retained_time: Some(Duration::from_secs(24 * 60 * 60)),
+            retained_time: Some(Duration::from_hours(24)),
         }
     }
 }

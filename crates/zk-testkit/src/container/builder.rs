@@ -1,8 +1,7 @@
 //! Settings of an ensemble in containers.
 
-use testcontainers::Image;
-
-use super::{Ensemble, Error, ZooKeeper};
+use super::image::{DEFAULT_NAME, DEFAULT_TAG};
+use super::{Ensemble, Error};
 
 /// The super user that lets all clients change the members.
 pub(super) const SUPER_LOGIN: &str = "super:test";
@@ -21,10 +20,9 @@ pub struct Builder {
 
 impl Default for Builder {
     fn default() -> Self {
-        let image = ZooKeeper::default();
         Self {
             server_count: 3,
-            image: ImageName::new(image.name(), image.tag()),
+            image: ImageName::new(DEFAULT_NAME, DEFAULT_TAG),
             tools_image: ImageName::new("busybox", "latest"),
             config_lines: Vec::new(),
             env: Vec::new(),

@@ -3,8 +3,13 @@
 use std::borrow::Cow;
 use std::net::Ipv4Addr;
 
-use testcontainers::core::{CmdWaitFor, ContainerPort, ContainerState, ExecCommand, WaitFor};
+use testcontainers::core::{
+    CmdWaitFor, ContainerPort, ContainerState, ExecCommand, ImageSelection, WaitFor,
+};
 use testcontainers::{Image, TestcontainersError};
+
+pub(super) const DEFAULT_NAME: &str = "zookeeper";
+pub(super) const DEFAULT_TAG: &str = "3.9";
 
 /// One server, as an [`Image`]. Its start completes when the server serves clients.
 ///
@@ -36,11 +41,11 @@ impl ZooKeeper {
 
 impl Image for ZooKeeper {
     fn name(&self) -> &str {
-        "zookeeper"
+        DEFAULT_NAME
     }
 
-    fn tag(&self) -> &str {
-        "3.9"
+    fn image_selection(&self) -> ImageSelection {
+        ImageSelection::from_tag(DEFAULT_TAG)
     }
 
     fn expose_ports(&self) -> &[ContainerPort] {

@@ -23,7 +23,7 @@ use crate::results::BenchmarkResults;
 use tree::GeneratedTree;
 
 /// The longest time of a start, a synchronization or a wait for snapshots.
-const STEP_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+const STEP_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// A kind of server with a tree. It is one column of the report.
 struct TreeSubject<'a> {

@@ -369,7 +369,7 @@ impl SimClient {
         self.send(ctx, Request::CloseSession);
         self.may_have_lost_session = true;
         self.is_closing = true;
-        self.next_action_at = ctx.now + Duration::from_secs(3_600);
+        self.next_action_at = ctx.now + Duration::from_hours(1);
     }
 
     /// Whether this client is the operator, who changes the membership.

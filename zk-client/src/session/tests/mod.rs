@@ -930,7 +930,7 @@ fn a_new_session_does_not_expire_because_of_earlier_silence() {
         harness.connect();
         harness.lose_connection();
     }
-    harness.now += Duration::from_secs(600);
+    harness.now += Duration::from_mins(10);
     harness.open_connection(7);
     harness.take_actions();
     harness.tick(ms(1));

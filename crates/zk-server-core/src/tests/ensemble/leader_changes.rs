@@ -185,7 +185,7 @@ fn a_write_that_a_removed_observer_repeats_is_applied_once() {
         let xid = ensemble.send_and_deliver(&mut client, create_request("/once"));
         ensemble.send_and_deliver(&mut admin, remove_server_request(observer));
         let removal = ensemble.core(leader).last_zxid();
-        let delayed: Vec<_> = ensemble.faults.lost_data.drain(..).collect();
+        let delayed = core::mem::take(&mut ensemble.faults.lost_data);
         ensemble.heal_routes();
 
         // Only the observer sees the end of the link.

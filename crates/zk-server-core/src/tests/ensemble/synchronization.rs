@@ -162,7 +162,7 @@ fn a_learner_that_waits_for_its_disk_requests_no_overdue_tick() {
         !ensemble.core(old).accepts_leader_packets(),
         "packets would pile up"
     );
-    ensemble.now.monotonic += Duration::from_secs(3_600);
+    ensemble.now.monotonic += Duration::from_hours(1);
     ensemble.handle_input(old, Input::Tick);
     assert!(ensemble.core(old).next_deadline() > Some(ensemble.now.monotonic));
 }

@@ -36,7 +36,7 @@ pub(crate) const UNDECODABLE_JOB: &str = "undecodable";
 
 /// The longest backoff, and the longest delay of a job that is not throttled.
 const DELAY_MAX: Duration = Duration::from_secs(3);
-const THROTTLE_DELAY: Duration = Duration::from_secs(3600);
+const THROTTLE_DELAY: Duration = Duration::from_hours(1);
 /// How often a worker exports the numbers of its queue.
 pub(crate) const METRICS_INTERVAL: Duration = Duration::from_secs(15);
 /// An attempt takes about this time.
