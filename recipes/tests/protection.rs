@@ -29,7 +29,8 @@ async fn acl_of(zk: &Handle, path: &str) -> Vec<Acl> {
 
 /// The paths of all znodes below `path`.
 async fn descendants(zk: &Handle, path: &str) -> Vec<String> {
-    let (mut found, mut unlisted) = (Vec::new(), vec![path.to_owned()]);
+    let mut found = Vec::new();
+    let mut unlisted = vec![path.to_owned()];
     while let Some(parent) = unlisted.pop() {
         for name in zk.children(&parent).await.unwrap().names {
             found.push(format!("{parent}/{name}"));
@@ -235,7 +236,8 @@ async fn a_user_that_was_refused_is_in_the_acl_of_its_first_znodes() {
         let create = admin.create(path, "");
         create.acl([all.clone(), reader.clone()]).await.unwrap();
     }
-    let (queue, mutex) = (Queue::new(&zk, "/q"), Mutex::new(&zk, "/lock"));
+    let queue = Queue::new(&zk, "/q");
+    let mutex = Mutex::new(&zk, "/lock");
     queue.put("item").await.unwrap_err();
     mutex.lock().await.unwrap_err();
 
@@ -315,7 +317,8 @@ async fn a_busy_producer_waits_for_no_acl_and_notices_a_protection_within_30_s()
     let server = start_server_on_real_clock().await;
     let operator = ProxiedClient::connect(&server).await;
     let client = ProxiedClient::connect(&server).await;
-    let (zk, queue) = (&operator.zk, Queue::new(&client.zk, "/q"));
+    let zk = &operator.zk;
+    let queue = Queue::new(&client.zk, "/q");
     for _ in 0..20 {
         queue.put("item").await.unwrap();
     }

@@ -697,7 +697,8 @@ async fn a_consumer_reports_a_wrong_acl_and_continues() {
     queue.put_all(["1", "2"]).await.unwrap();
     let allow = |perms| zk.set_acl("/q", [Acl::new(perms, Id::anyone())]);
     allow(Perms::ADMIN).await.unwrap();
-    let (mut items, mut deliveries) = (queue.items(), queue.deliveries());
+    let mut items = queue.items();
+    let mut deliveries = queue.deliveries();
     or_timeout(items.next()).await.unwrap().unwrap_err();
     or_timeout(deliveries.next()).await.unwrap().unwrap_err();
     allow(Perms::ALL).await.unwrap();

@@ -535,7 +535,8 @@ fn guard_until_stream_ends(term: Term) -> ResourceGuard {
 /// The value of a task is its data, and one more if it is paused. A pause outlasts each publish, so
 /// only the first update of a task can be a pause.
 async fn write_task_value(actor: &Actor, value: u16, may_pause: bool) -> Result<()> {
-    let (pool, name) = (pool(actor), actor.name());
+    let pool = pool(actor);
+    let name = actor.name();
     let is_paused = pool.task(name).await?.is_some_and(|task| task.paused);
     if may_pause && !is_paused {
         return Ok(pool.pause(name).await.map(drop)?);

@@ -104,7 +104,8 @@ async fn a_cancelled_step_of_a_walk_loses_no_znode() {
     let server = TestServer::start().await.unwrap();
     let expected = create_tree(&server, &[5, 5, 5]).await;
     let zk = server.client().await.unwrap();
-    let (mut walk, mut paths) = (zk.walk("/t"), Vec::new());
+    let mut walk = zk.walk("/t");
+    let mut paths = Vec::new();
     while paths.len() < expected.len() {
         match walk.try_next().now_or_never() {
             Some(visited) => paths.push(visited.unwrap().unwrap().path),

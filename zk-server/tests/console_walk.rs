@@ -42,7 +42,9 @@ async fn call(server: &RunningServer, line: &str, cookie: &str, body: &str) -> S
 
 /// Requests all chunks of a walk. Returns the paths that it has found, and the number of names.
 async fn walk(server: &RunningServer, query: &str, cookie: &str) -> (Vec<String>, u64) {
-    let (mut paths, mut seen, mut cursor) = (Vec::new(), 0, String::new());
+    let mut paths = Vec::new();
+    let mut seen = 0;
+    let mut cursor = String::new();
     loop {
         let line = format!("GET /console/api/{query}{cursor}");
         let answer = call(server, &line, cookie, "").await;
@@ -61,7 +63,8 @@ async fn walk(server: &RunningServer, query: &str, cookie: &str) -> (Vec<String>
 /// Creates `/t` with this many children for each znode of each level. Returns their number.
 async fn create_tree(zk: &Handle, fan_outs: &[usize]) -> u64 {
     zk.create("/t", "").await.unwrap();
-    let (mut level, mut count) = (vec!["/t".to_owned()], 0);
+    let mut level = vec!["/t".to_owned()];
+    let mut count = 0;
     for &fan_out in fan_outs {
         let children = |parent| (0..fan_out).map(move |index| format!("{parent}/n{index}"));
         level = level.into_iter().flat_map(children).collect();

@@ -26,6 +26,7 @@ use crate::session::CONFIG_PATH;
 /// know soon which server does not.
 pub(crate) const QUERY_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// The highest time limit for opening a session. This needs TLS, a write of a quorum, and SASL.
+/// After it, the facts that need a session are unknown.
 const SESSION_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Prints a row for each member. Fails unless the servers are one ensemble that accepts writes.

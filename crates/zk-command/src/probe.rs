@@ -12,7 +12,8 @@ use crate::security::Connector;
 
 /// The time limit for DNS, TCP and TLS, which can need four round trips of 300 ms.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time limit for the alert with which a server refuses a client.
+/// The time limit for the alert with which a server refuses a client. The alert needs one round
+/// trip. Without it, the notice names no cause.
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of the connection attempts.

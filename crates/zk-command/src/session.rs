@@ -16,7 +16,7 @@ use crate::probe;
 /// The znode that contains the membership.
 pub(crate) const CONFIG_PATH: &str = "/zookeeper/config";
 
-/// The time limit for closing the session.
+/// The time limit for closing the session, which is one write. After it, the session expires.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The time after which zk prints why it is still waiting.

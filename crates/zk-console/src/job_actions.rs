@@ -202,7 +202,8 @@ async fn list_chunk(
     let pages = zk.child_pages(parent).with_data().range(after, None);
     let mut pages = pages.max_count(JOBS_PER_CHUNK_MAX);
     let mut first_end = cursor.map(|cursor| cursor.end);
-    let (mut chunk, mut refusals) = (JobChunk::default(), Refusals::default());
+    let mut chunk = JobChunk::default();
+    let mut refusals = Refusals::default();
     while chunk.next.is_none() {
         let page = match pages.try_next().await {
             Err(error) if error.kind() == ErrorKind::NoNode => None,

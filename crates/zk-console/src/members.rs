@@ -24,7 +24,8 @@ use zk_survey::{
 use crate::browser_sessions::BrowserKey;
 use crate::{ConsoleState, HostServer};
 
-/// The time limit for an answer. With DNS and TLS, it can need five round trips of 300 ms.
+/// The time limit for an answer. With DNS and TLS, it can need five round trips of 300 ms. After
+/// it, the member shows as silent.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// All browsers share metrics that are younger than this.
 const STATS_CACHE_TTL: Duration = Duration::from_millis(900);

@@ -977,7 +977,8 @@ async fn unreadable_jobs_are_named_and_stop_no_other_job() {
     assert_eq!(dead["unreadable"][0], "/jobs/dead/1700000000000-0000000001");
 
     let mut retry = json!({ "path": "/jobs", "action": "retry", "state": "dead" });
-    let (mut changed, mut refused) = (0, 0);
+    let mut changed = 0;
+    let mut refused = 0;
     loop {
         let (status, chunk) = browser.post("change_jobs", retry.clone()).await;
         assert_eq!(status, StatusCode::OK, "{chunk}");

@@ -124,7 +124,8 @@ pub async fn write_limits(
     limits: QuotaValues,
     version: Option<i32>,
 ) -> Result<()> {
-    let (directory, text) = (quota_directory(path), limits.to_string());
+    let directory = quota_directory(path);
+    let text = limits.to_string();
     let limits = join(&directory, LIMITS_NODE_NAME);
     match version {
         Some(version) => _ = zk.set(limits, text).version(version).await?,

@@ -182,7 +182,8 @@ async fn detect_clients(
     let size = children.count().seen;
     let members = read_nodes(zk, path, names).await?.nodes;
     let is_group = size > 0 && members.iter().all(|member| member.session.is_some());
-    let (path, state) = (path.to_owned(), RecipeState::Group { size, members });
+    let path = path.to_owned();
+    let state = RecipeState::Group { size, members };
     Ok(is_group.then_some(RecipeReport { path, state }))
 }
 

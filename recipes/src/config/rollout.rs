@@ -262,7 +262,8 @@ struct Target {
 
 impl Target {
     fn new(value: Option<&Node>, staged: Option<&Node>) -> Self {
-        let (value, staged) = (value.map(|node| &node.stat), staged.map(|node| &node.stat));
+        let value = value.map(|node| &node.stat);
+        let staged = staged.map(|node| &node.stat);
         let has_created_path = value.is_none_or(|value| {
             let is_first_write = value.version <= i32::from(staged.is_none());
             let path_age = staged.unwrap_or(value).mtime.abs_diff(value.ctime);

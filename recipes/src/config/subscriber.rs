@@ -118,7 +118,8 @@ impl<T: Send + Sync + 'static> Config<T> {
         options: ConfigOptions<C>,
     ) -> Self {
         let (options, decoder) = options.split_codec();
-        let (zk, path) = (zk.as_handle(), path.into());
+        let zk = zk.as_handle();
+        let path = path.into();
         Self(LocalCopy::spawn(zk, |states| {
             update_config(zk.clone(), path, options, Box::new(decoder), states)
         }))

@@ -42,7 +42,9 @@ impl JobNode {
         mut last: Option<&Self>,
         change: impl Fn(&mut CronStatus),
     ) -> Result<Self> {
-        let (zk, path, change) = (&job.zk.until_answered(), &*job.path, &change);
+        let zk = &job.zk.until_answered();
+        let path = &*job.path;
+        let change = &change;
         let attempt = |last: Option<(Bytes, i32)>| async move {
             let (old_data, version) = match last {
                 Some(last) => last,

@@ -166,7 +166,8 @@ impl CronStatus {
         now: SystemTime,
         own_now: SystemTime,
     ) {
-        let (earlier, later) = (now.min(own_now), now.max(own_now));
+        let earlier = now.min(own_now);
+        let later = now.max(own_now);
         let horizon = later + CLOCK_STEP_MAX;
         let (Some(recorded), Some(expected)) = (self.next_time, schedule.next_after(horizon))
         else {

@@ -257,7 +257,8 @@ impl JobMover<'_> {
     }
 
     async fn commit_moves(&mut self, jobs: &[DueJob]) -> Result<MoveProgress> {
-        let (store, zk) = (self.store, &self.zk);
+        let store = self.store;
+        let zk = &self.zk;
         let mut txn = zk.txn();
         for DueJob { name, node, acl } in jobs {
             let delete = zk.delete(store.job_path(JobDirectory::Delayed, name));

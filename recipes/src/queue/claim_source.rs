@@ -70,7 +70,8 @@ impl<I: Send + 'static> ItemSource for ClaimSource<I> {
 
     async fn fetch(&self, choice: ItemChoice) -> Result<FetchedItems<Self::Item>> {
         let zk = self.queue.claims_handle();
-        let (zk, directory) = (zk.until_answered(), self.queue.items_path());
+        let zk = zk.until_answered();
+        let directory = self.queue.items_path();
         let attempt = ClaimAttempt {
             acl: zk.read_leaf_acl(&directory, LeafKind::Claim).await?,
             queue: Arc::clone(&self.queue),

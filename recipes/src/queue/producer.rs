@@ -34,7 +34,8 @@ impl QueueState {
     /// Adds a znode for each entry, all in one transaction.
     pub(super) async fn put(self: &Arc<Self>, nodes: Vec<(Rank, Bytes)>) -> Result<()> {
         self.options.check(&self.path)?;
-        let (zk, directory) = (self.zk.retrying(), self.items_path());
+        let zk = self.zk.retrying();
+        let directory = self.items_path();
         let acl = zk.read_leaf_acl(&directory, LeafKind::Item).await?;
         self.put_with(&acl, nodes).await
     }

@@ -61,7 +61,8 @@ impl PartitionView {
     /// an error.
     #[must_use]
     pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
-        let (zk, path) = (zk.as_handle(), path.into());
+        let zk = zk.as_handle();
+        let path = path.into();
         let locks_path = child_path(&path, LOCKS_NODE);
         let party_path = child_path(&path, PARTY_NODE);
         let members = Arc::<Mutex<MembersBySession>>::default();

@@ -42,7 +42,8 @@ async fn a_backlog_takes_a_few_rounds_and_requests_for_each_batch() {
     let jobs = open_jobs(&zk, options.clone());
     jobs.put_all(&[0; JOBS]).await.unwrap();
 
-    let (all_begun, mut begun) = (Notify::new(), 0);
+    let all_begun = Notify::new();
+    let mut begun = 0;
     let handler = |_| {
         begun += 1;
         if begun == JOBS {

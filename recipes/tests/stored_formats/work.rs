@@ -42,7 +42,8 @@ async fn stored_jobs_keep_their_states_ids_and_attempts() {
 
         tree.end_session_of_owner().await;
         jobs.resume().await.unwrap();
-        let (mut attempts, all_begun) = (BTreeMap::new(), CancellationToken::new());
+        let mut attempts = BTreeMap::new();
+        let all_begun = CancellationToken::new();
         let run = jobs.run(all_begun.cancelled(), |job| {
             let listed = records.iter().find(|record| record.id == job.id()).unwrap();
             assert_eq!(listed.args, format!("{:?}", job.args()));

@@ -544,7 +544,8 @@ impl Client {
     /// [`ErrorKind::AuthFailed`] if the server rejects the identity. The client then forgets it and
     /// reconnects. [`ErrorKind::Closed`] if the client is closed.
     pub async fn add_auth(&self, scheme: impl Into<String>, auth: impl IntoData) -> Result<()> {
-        let (scheme, auth) = (scheme.into(), auth.into_data());
+        let scheme = scheme.into();
+        let auth = auth.into_data();
         self.known_logins().add(&scheme, &auth);
         let (result_sender, answer) = oneshot::channel();
         self.send(DriverCommand::Auth {

@@ -55,7 +55,8 @@ impl ProcessStats {
 
 /// The memory that this process may use now. This is much cheaper than [`ProcessStats::read`].
 pub(crate) fn memory_limit_bytes() -> Option<u64> {
-    let (pid, mut system) = (get_current_pid().ok()?, System::new().ok()?);
+    let pid = get_current_pid().ok()?;
+    let mut system = System::new().ok()?;
     system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
     let kind = ProcessRefreshKind::nothing().without_tasks();
     system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, kind);
@@ -75,7 +76,8 @@ pub(crate) fn unused_memory_bytes() -> Option<u64> {
 
 /// The memory in use. This is much cheaper than [`ProcessStats::read`].
 pub(crate) fn resident_bytes() -> Option<u64> {
-    let (pid, mut system) = (get_current_pid().ok()?, System::new().ok()?);
+    let pid = get_current_pid().ok()?;
+    let mut system = System::new().ok()?;
     let kind = ProcessRefreshKind::nothing().with_memory().without_tasks();
     system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, kind);
     Some(system.process(pid)?.memory())

@@ -33,6 +33,7 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(30);
 const KEPT_NODES_MAX: usize = 10;
 /// An election or a moment of lag ends within this many further surveys.
 const FURTHER_SURVEYS_MAX: usize = 3;
+/// It covers the one round trip of DNS or TCP. After it, the port counts as closed.
 const PORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]

@@ -96,7 +96,8 @@ impl CopyArgs {
 
 fn read_command(copy: &QuarantinedCopy) -> String {
     let argument = |path: &Path| as_argument(&path.to_string_lossy());
-    let (data, logs) = (argument(&copy.data_dir), argument(&copy.data_log_dir));
+    let data = argument(&copy.data_dir);
+    let logs = argument(&copy.data_log_dir);
     match (copy.kind, &copy.files[..]) {
         (QuarantineKind::Truncated, [(log, _)]) => format!("zk files txnlog {}", argument(log)),
         _ if copy.data_dir == copy.data_log_dir => format!("zk restore {data} --output copy.zk"),

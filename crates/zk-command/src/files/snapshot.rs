@@ -135,7 +135,8 @@ impl Printable for SnapshotNodeOutput {
         writeln!(out, "----\n{}", self.node.path)?;
         self.stat.write_text(out)?;
         for entry in &self.node.acl {
-            let (scheme, id) = (Escaped(&entry.scheme), Escaped(&entry.id));
+            let scheme = Escaped(&entry.scheme);
+            let id = Escaped(&entry.id);
             writeln!(out, "acl = {scheme}:{id}:{}", entry.perms)?;
         }
         match &self.data_to_print {

@@ -23,7 +23,8 @@ use crate::output::start_spinner;
 use crate::session::CliSession;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How long the voters may take to serve again after a change. It can cause an election.
+/// How long the voters may take to serve again after a change. It can cause an election, which
+/// needs up to 13 s. After this time, the command reports the missing voters.
 const SETTLE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The answer of each voter, or the reason why it does not serve.

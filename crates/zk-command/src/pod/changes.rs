@@ -16,9 +16,11 @@ use crate::member::read_membership;
 
 /// How often a pod compares the members with the replicas.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(5);
-/// The Service stops sending new clients to a pod a moment after the pod has begun to end.
+/// The Service stops sending new clients to a pod about 1 s after the pod has begun to end. A
+/// client that arrives even later only reconnects.
 const SERVICE_DELAY: Duration = Duration::from_secs(3);
-/// Half of the chart's `terminationGracePeriodSeconds`.
+/// Half of the chart's `terminationGracePeriodSeconds`. A removal needs up to 15 s. After this
+/// time, the pod stops as a member.
 const LEAVE_TIME_MAX: Duration = Duration::from_secs(45);
 const RACE_CODES: [ErrorCode; 2] = [ErrorCode::BAD_VERSION, ErrorCode::RECONFIG_IN_PROGRESS];
 

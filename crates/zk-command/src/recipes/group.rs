@@ -71,7 +71,8 @@ pub(crate) async fn run_group_verb(session: &CliSession, out: Printer, verb: Gro
 }
 
 fn print_member(out: Printer, member: &CachedNode) -> Result {
-    let (name, data) = (member.name(), escape_field(member.data()));
+    let name = member.name();
+    let data = escape_field(member.data());
     Ok(out.print(&TextOrJson {
         text: format!("+ {name} {data}").trim_end().to_owned(),
         json: with_data_field(json!({ "member": name }), "data", member.data()),

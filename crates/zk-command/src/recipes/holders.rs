@@ -76,7 +76,8 @@ pub(crate) async fn print_holders(session: &CliSession, out: Printer, path: &str
 
 /// Returns a text such as "1 holding, 3 waiting".
 pub(super) fn describe_counts(holders: &HoldersAndWaiters) -> String {
-    let (holding, waiting) = (holders.holding, holders.waiting);
+    let holding = holders.holding;
+    let waiting = holders.waiting;
     match holders.has_uncertain_holder {
         true => format!("{holding} or {} holding, {waiting} waiting", holding + 1),
         false => format!("{holding} holding, {waiting} waiting"),
@@ -112,7 +113,8 @@ impl ClientNode {
             .as_millisecond()
             .saturating_sub(self.since_ms);
         let age = Duration::from_secs(u64::try_from(age_ms / 1000).unwrap_or(0));
-        let (date, age) = (format_date(self.since_ms), humantime::format_duration(age));
+        let date = format_date(self.since_ms);
+        let age = humantime::format_duration(age);
         writeln!(out, "since    {date} ({age}{remark})")?;
         writeln!(out, "znode    {}", self.path)?;
         if self.may_be_waiting {
@@ -125,7 +127,9 @@ impl ClientNode {
 
 impl Printable for HoldersReport {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let (path, holding, waiting) = (&self.path, self.holders.len(), self.waiters.len());
+        let path = &self.path;
+        let holding = self.holders.len();
+        let waiting = self.waiters.len();
         let with_wait = ", including its wait";
         let (kind, role, remark) = match self.kind.filter(|_| holding + waiting > 0) {
             None => return writeln!(out, "{path}: no holder and no waiter"),

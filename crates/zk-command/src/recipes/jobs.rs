@@ -397,7 +397,8 @@ async fn change_all(
     let bar = start_spinner(format!("listing the {state} jobs"));
     let style = ProgressStyle::with_template("{wide_bar} {pos}/{len} jobs ({eta} left)");
     let style = style.expect("the template is valid");
-    let (mut listed, mut changed) = (0, 0);
+    let mut listed = 0;
+    let mut changed = 0;
     let on_progress = |progress: &JobProgress| {
         (listed, changed) = (progress.listed, progress.changed);
         bar.set_length(progress.listed as u64);

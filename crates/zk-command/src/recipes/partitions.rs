@@ -57,7 +57,9 @@ pub(super) async fn find_partitioner(
 
 impl Printable for PartitionsReport {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let (path, members, held) = (&self.path, self.members, self.holders.len());
+        let path = &self.path;
+        let members = self.members;
+        let held = self.holders.len();
         writeln!(
             out,
             "partitioner {path}: members {members}, held items {held}"

@@ -103,7 +103,8 @@ pub(crate) async fn run_queue_verb(session: &CliSession, out: Printer, verb: Que
             path,
         } => {
             let queue = open_queue(session, path, format);
-            let (mut items, mut deliveries) = (queue.items(), queue.deliveries());
+            let mut items = queue.items();
+            let mut deliveries = queue.deliveries();
             for _ in 0..count {
                 if remove_first {
                     let item = items.next().await.ok_or(zk_recipes::Error::Stopped)??;

@@ -66,7 +66,8 @@ pub(crate) fn as_argument(word: &str) -> String {
 
 /// Returns the word at the start of `text`, and the rest.
 fn read_word(text: &str) -> Result<(String, &str), QuoteError> {
-    let (mut word, mut rest) = (String::new(), text);
+    let mut word = String::new();
+    let mut rest = text;
     let mut next_quote = QUOTES.into_iter().find(|quote| text.starts_with(*quote));
     let is_quoted = next_quote.is_some();
     while let Some(quote) = next_quote

@@ -48,7 +48,8 @@ fn change_limits(limits: QuotaValues, changes: [Option<i64>; 4]) -> QuotaValues 
 }
 
 pub(super) async fn list(session: &CliSession, out: Printer, path: &str) -> Result {
-    let (zk, absolute) = (session.root_handle(), session.prepend_chroot(path));
+    let zk = session.root_handle();
+    let absolute = session.prepend_chroot(path);
     let Some(StoredQuota {
         limits,
         usage: Some(stats),
@@ -86,7 +87,8 @@ pub(super) async fn set(
     path: &str,
     limit: QuotaLimitArgs,
 ) -> Result {
-    let (zk, absolute) = (session.root_handle(), session.prepend_chroot(path));
+    let zk = session.root_handle();
+    let absolute = session.prepend_chroot(path);
     if let Some(refusal) = find_refusal(zk, &absolute).await? {
         return Err(describe_refusal(path, refusal));
     }
@@ -208,7 +210,8 @@ pub(super) async fn delete(
     path: &str,
     which: [bool; 4],
 ) -> Result {
-    let (zk, absolute) = (session.root_handle(), session.prepend_chroot(path));
+    let zk = session.root_handle();
+    let absolute = session.prepend_chroot(path);
     let Some(quota) = read_quota(zk, &absolute).await? else {
         let message = format!("Quota does not exist for {path}");
         return Ok(out.print(&MessageOutput { message })?);

@@ -223,7 +223,8 @@ mod tests {
     #[tokio::test]
     async fn no_acl_changes_after_another_version_or_a_refusal_at_the_top() {
         let (_server, _proxy, zk) = start_with_tree(2).await;
-        let (out, acl) = (Printer::new(false), [Acl::new(Perms::READ, Id::anyone())]);
+        let out = Printer::new(false);
+        let acl = [Acl::new(Perms::READ, Id::anyone())];
         zk.set_acl("/t/0", [Acl::open()]).await.unwrap();
         for version in [Some(0), None] {
             let set = set_acl(&zk, out, "/t", &acl, (version, false));

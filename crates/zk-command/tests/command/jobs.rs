@@ -219,7 +219,8 @@ async fn an_unreadable_job_is_named_and_stops_no_other_job() {
     for directory in ["/jobs/ready", "/jobs/dead"] {
         zk.ensure(format!("{directory}/note")).await.unwrap();
     }
-    let (ready, dead) = ("/jobs/ready/qn-0000000000", "/jobs/dead/1700000000000-a");
+    let ready = "/jobs/ready/qn-0000000000";
+    let dead = "/jobs/dead/1700000000000-a";
     for job in [
         format!(r#"{ready} {{"args":1}} digest:app:D/InIHSb7yEEbrWz8b9l71RjZJU=:cdrwa"#),
         format!(r#"{dead} {{"args":2}} digest:app:D/InIHSb7yEEbrWz8b9l71RjZJU=:cdrwa"#),

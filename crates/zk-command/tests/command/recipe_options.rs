@@ -21,7 +21,8 @@ async fn a_put_that_cannot_copy_the_acl_needs_a_default_acl() {
         .await
         .assert_exit(0, "");
 
-    let (zk, job) = (server.client().await.unwrap(), "/jobs/ready/qn-0000000000");
+    let zk = server.client().await.unwrap();
+    let job = "/jobs/ready/qn-0000000000";
     zk.delete(job).await.unwrap_err();
     zk.get(job).await.unwrap_err();
     zk.add_auth("digest", "alice:pw").await.unwrap();

@@ -122,7 +122,8 @@ mod tests {
     #[test]
     fn a_session_that_began_with_apaches_password_keeps_it() {
         let id = SessionId(0x0100_0000_0000_0001);
-        let (passwords, apache) = (SessionPasswords::default(), session_password(id));
+        let passwords = SessionPasswords::default();
+        let apache = session_password(id);
         assert_eq!(passwords.check(id, &apache), Some(apache));
         assert_eq!(passwords.check(id, &[8; PASSWORD_BYTES]), None);
     }

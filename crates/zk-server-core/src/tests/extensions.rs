@@ -269,7 +269,8 @@ fn a_page_up_to_a_child_has_older_children_and_lower_numbers() {
 }
 
 fn filtered_page(text: &str, except: &str) -> PageRequest {
-    let (text, except) = (text.into(), except.into());
+    let text = text.into();
+    let except = except.into();
     PageRequest {
         up_to: None,
         filter: Some(zk_proto::PageFilter { text, except }),

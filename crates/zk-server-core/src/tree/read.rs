@@ -278,7 +278,8 @@ impl<'a> NodeRef<'a> {
 
     /// The children, in the order of [`children`](Self::children).
     pub fn child_nodes(&self) -> impl Iterator<Item = Self> + use<'a> {
-        let (tree, first) = (self.tree, self.record.extras().first_child);
+        let tree = self.tree;
+        let first = self.record.extras().first_child;
         node::siblings(tree.nodes.pages(), first).map(move |(id, _)| tree.node(id))
     }
 

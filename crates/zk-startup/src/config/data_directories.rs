@@ -24,7 +24,8 @@ pub(super) struct Correction {
 
 impl Correction {
     fn new(setting: &Setting, path: &str, cause: &str) -> Self {
-        let (name, origin) = (&setting.name, &setting.origin);
+        let name = &setting.name;
+        let origin = &setting.origin;
         Self {
             setting: format!("{name}={path}"),
             warning: format!("{origin}: {cause}, so the server runs as with --set {name}={path}"),

@@ -200,7 +200,8 @@ fn is_blank(character: char) -> bool {
 
 /// Splits a logical line at its separator, and resolves the escapes in the key and in the value.
 fn parse_entry(logical: &LogicalLine) -> Result<Property, PropertyError> {
-    let (text, line) = (logical.text.as_slice(), logical.line);
+    let text = logical.text.as_slice();
+    let line = logical.line;
     let error = |reason| PropertyError { line, reason };
     if text.contains(&zk_text::REPLACEMENT) {
         return Err(error(zk_text::UNDECODABLE));

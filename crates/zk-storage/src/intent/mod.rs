@@ -172,7 +172,8 @@ impl ChangeIntent {
             });
         }
         let mut reader = Reader::new(&body);
-        let (magic, version) = (reader.i32()?, reader.i32()?);
+        let magic = reader.i32()?;
+        let version = reader.i32()?;
         let layouts = match (magic, version) {
             (MAGIC, VERSION) => &[InstallationLayout::Complete][..],
             (MAGIC, 1) => &InstallationLayout::ALL,

@@ -42,7 +42,8 @@ async fn main() -> Result<()> {
     let [url, local_queue, backlog, single_jobs] = arguments.as_slice() else {
         bail!("expected four arguments, found {arguments:?}");
     };
-    let (backlog, single_jobs) = (backlog.parse()?, single_jobs.parse()?);
+    let backlog = backlog.parse()?;
+    let single_jobs = single_jobs.parse()?;
     let (sender, mut starts) = unbounded_channel::<Instant>();
     let worker = WorkerOptions::default()
         .database_url(url)

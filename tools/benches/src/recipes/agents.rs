@@ -129,7 +129,8 @@ pub(super) struct AgentProcess {
 
 impl AgentProcess {
     pub(super) fn start(command: &mut Command) -> Result<Self> {
-        let (stdout, stderr) = (NamedTempFile::new()?, NamedTempFile::new()?);
+        let stdout = NamedTempFile::new()?;
+        let stderr = NamedTempFile::new()?;
         command.stdout(stdout.reopen()?).stderr(stderr.reopen()?);
         Ok(Self {
             child: command.spawn()?,

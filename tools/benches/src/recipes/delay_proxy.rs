@@ -44,7 +44,8 @@ impl DelayProxy {
         for &server in servers {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
             proxy.addresses.push(listener.local_addr()?);
-            let (sender, is_closed) = (sender.clone(), Arc::clone(&proxy.is_closed));
+            let sender = sender.clone();
+            let is_closed = Arc::clone(&proxy.is_closed);
             thread::spawn(move || {
                 let clients = listener.incoming().flatten();
                 for client in clients.take_while(|_| !is_closed.load(Ordering::SeqCst)) {
@@ -79,7 +80,8 @@ fn forward_connection(
     let server = TcpStream::connect(server)?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
-    let (client, server) = (Arc::new(client), Arc::new(server));
+    let client = Arc::new(client);
+    let server = Arc::new(server);
     let sockets = (Arc::clone(&client), Arc::clone(&server));
     thread::spawn(move || forward_replies(&sockets.0, &sockets.1));
     thread::spawn(move || delay_requests(&client, &server, &sender));

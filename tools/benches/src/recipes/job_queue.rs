@@ -81,7 +81,8 @@ async fn measure_drain(queue: &JobQueue<usize>, count: usize) -> Result<f64> {
         queue.put_all(jobs).await?;
     }
 
-    let (all_begun, mut begun_count) = (Notify::new(), 0);
+    let all_begun = Notify::new();
+    let mut begun_count = 0;
     let handler = |_| {
         begun_count += 1;
         if begun_count == count {

@@ -261,7 +261,8 @@ impl RustAgent {
         }));
         while store.wait_for_instances(self.timeout).await?.len() < INSTANCES {}
 
-        let (mut arrivals, mut waits) = (Vec::new(), Vec::new());
+        let mut arrivals = Vec::new();
+        let mut waits = Vec::new();
         let clock = self.start_phase_timer();
         let mut value = 0;
         while let (true, is_warm) = clock() {

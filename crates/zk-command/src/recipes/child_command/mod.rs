@@ -212,7 +212,8 @@ impl<'a> CommandRunner<'a> {
 
     fn report_loss(&self, term: &Term, consequence: &str) {
         let reason = term.loss().map(|lost| lost.reason);
-        let (path, reason) = (self.path, reason.unwrap_or(LossReason::LeaseExpired));
+        let path = self.path;
+        let reason = reason.unwrap_or(LossReason::LeaseExpired);
         print_notice(
             self.json,
             format_args!("lost {path}: {reason}; {consequence}"),

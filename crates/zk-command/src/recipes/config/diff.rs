@@ -93,7 +93,8 @@ fn find_previous(history: &[Revision<Bytes>], published: &Bytes) -> Result<Label
 }
 
 fn compare_values(old: LabelledValue, new: LabelledValue) -> DiffOutput {
-    let (old_text, new_text) = (to_lines(&old.data), to_lines(&new.data));
+    let old_text = to_lines(&old.data);
+    let new_text = to_lines(&new.data);
     let mut config = TextDiff::configure();
     let diff = config
         .timeout(SEARCH_TIME_MAX)
@@ -125,7 +126,8 @@ struct IndentedJson<'a> {
 
 impl Serialize for IndentedJson<'_> {
     fn serialize<S: Serializer>(&self, out: S) -> std::result::Result<S::Ok, S::Error> {
-        let (text, level) = (self.json.get(), self.level + 1);
+        let text = self.json.get();
+        let level = self.level + 1;
         let indent = |json| Self { json, level };
         if level > INDENTED_LEVELS_MAX {
             self.json.serialize(out)

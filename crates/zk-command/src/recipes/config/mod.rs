@@ -39,7 +39,8 @@ pub(crate) async fn run_config_verb(
             path,
             value,
         } => {
-            let (config, value) = (open(path), read_value(zk, value).await?);
+            let config = open(path);
+            let value = read_value(zk, value).await?;
             match (stage, if_revision) {
                 (Some(share), _) => return config.stage(&value, share, wait).await,
                 (None, Some(revision)) => config.store.publish_if(&value, revision).await?,

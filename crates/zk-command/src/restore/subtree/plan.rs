@@ -281,7 +281,8 @@ impl<'a> Planner<'a> {
             ExistingNodePolicy::Keep => self.plan.note(NoteKind::Keep, &path, difference),
             ExistingNodePolicy::Overwrite => {
                 self.plan.note(NoteKind::Overwrite, &path, difference);
-                let (stat, acl) = (live.stat, acl.to_vec());
+                let stat = live.stat;
+                let acl = acl.to_vec();
                 self.plan
                     .actions
                     .push(Action::Overwrite { path, stat, acl });

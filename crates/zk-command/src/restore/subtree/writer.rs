@@ -319,7 +319,8 @@ impl<'a> SubtreeWriter<'a> {
         let restrictions = mem::take(&mut self.restrictions).into_iter();
         let sets = restrictions.map(async |AclRestriction { set, undo }| set.await.map(|_| undo));
         let mut sets = pipeline(sets);
-        let (mut undos, mut failure) = (Vec::new(), None);
+        let mut undos = Vec::new();
+        let mut failure = None;
         while let Some(result) = sets.next().await {
             match result {
                 Ok(undo) => undos.push(undo),
