@@ -29,6 +29,7 @@ mod generate;
 mod handshake;
 #[cfg_attr(not(feature = "java"), path = "java/missing.rs")]
 mod java;
+mod pem_blocks;
 mod pem_files;
 mod protocols;
 mod provider;

@@ -10,7 +10,8 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::files::{FileContents, decode_pem};
+use crate::files::FileContents;
+use crate::pem_blocks::extract_blocks;
 use crate::protocols::{select_cipher_suites, versions_of};
 use crate::provider::installed_provider;
 use crate::{TlsConfig, TlsError};
@@ -155,7 +156,7 @@ fn parse_blocks<T: PemObject>(
     path: &Path,
     type_name: &str,
 ) -> Result<Vec<T>, TlsError> {
-    let text = decode_pem(contents.get(path)).map_err(|cause| TlsError::file(path, cause))?;
+    let text = extract_blocks(contents.get(path)).map_err(|cause| TlsError::file(path, cause))?;
     let blocks: Result<Vec<T>, _> = T::pem_slice_iter(text.as_bytes()).collect();
     // The parser's error may quote a part of a key.
     let blocks = blocks.map_err(|_| TlsError::file(path, "it contains a malformed PEM block"))?;

@@ -4,7 +4,7 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, P
 
 use super::password::try_password;
 use super::{CertificateRole, StoreEntries};
-use crate::files::{PEM_BEGIN, decode_pem};
+use crate::pem_blocks::extract_blocks;
 
 const CANNOT_DECRYPT: &str = "the password of the key is wrong, or its cipher is not supported; \
     convert it with: openssl pkcs8 -topk8 -v2 aes-256-cbc -in FILE";
@@ -35,13 +35,8 @@ pub(super) fn read(content: &[u8], password: &str, into: &mut StoreEntries) -> R
     Ok(())
 }
 
-/// Refuses a block that the parser skips. A writer may still be at work.
-pub(crate) fn parse_blocks(content: &[u8]) -> Result<Vec<pem::Pem>, &'static str> {
-    let text = decode_pem(content)?;
-    let begun = text.matches(PEM_BEGIN);
+pub(crate) fn parse_blocks(content: &[u8]) -> Result<Vec<pem::Pem>, String> {
     // The parser's error may quote a part of a key.
-    let blocks = pem::parse_many(&text).ok();
-    blocks
-        .filter(|blocks| blocks.len() == begun.count())
-        .ok_or("it contains a malformed PEM block")
+    let blocks = pem::parse_many(extract_blocks(content)?);
+    blocks.map_err(|_| "it contains a malformed PEM block".to_owned())
 }

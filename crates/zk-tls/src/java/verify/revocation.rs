@@ -31,14 +31,15 @@ pub(crate) struct RevocationList {
 
 impl RevocationList {
     /// Reads lists in PEM, or one in DER. The error is a text for the operator.
-    pub(crate) fn parse_all(content: &[u8]) -> Result<Vec<Self>, &'static str> {
+    pub(crate) fn parse_all(content: &[u8]) -> Result<Vec<Self>, String> {
         let blocks = parse_blocks(content)?;
         let blocks = blocks.iter().filter(|block| block.tag() == "X509 CRL");
         let mut lists: Vec<_> = blocks.map(pem::Pem::contents).collect();
         if lists.is_empty() {
             lists.push(content);
         }
-        lists.into_iter().map(Self::parse).collect()
+        let parsed: Result<_, _> = lists.into_iter().map(Self::parse).collect();
+        Ok(parsed?)
     }
 
     fn parse(der: &[u8]) -> Result<Self, &'static str> {
