@@ -121,8 +121,8 @@ impl JaasFile {
                 Some(_) if last.value != *value => {
                     format!("{key} has no effect: line {} repeats it", last.line)
                 }
-                None if key.to_ascii_lowercase().starts_with(USER_PREFIX) => {
-                    format!("{key} has no effect: write {USER_PREFIX} in lower case")
+                None if resembles_user(key) => {
+                    format!("{key} has no effect: expected {USER_PREFIX} before the name")
                 }
                 _ => return None,
             };
@@ -218,7 +218,7 @@ impl JaasReader<'_> {
         property: &impl Fn(&str) -> Option<String>,
     ) -> Result<LoginModule, JaasError> {
         let class = self.word("a login module or }")?;
-        let flag = self.word("a flag such as required")?;
+        let flag = self.word("a flag such as required, or no ; before this option")?;
         if !FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag)) {
             return Err(self.error(format!("expected one of {}", FLAGS.join(", "))));
         }
@@ -318,6 +318,11 @@ impl JaasReader<'_> {
     }
 }
 
+fn resembles_user(key: &str) -> bool {
+    let key = key.to_ascii_lowercase().replace(['-', '.'], "_");
+    key.starts_with(USER_PREFIX)
+}
+
 /// Reads what follows a backslash.
 fn unescape(characters: &mut std::str::Chars<'_>) -> Option<char> {
     let first = characters.next()?;
@@ -386,11 +391,12 @@ mod tests {
     #[test]
     fn a_password_that_has_no_effect_is_named_with_its_line() {
         let text = "Server { M required user_ann=old\nUser_bob=pw user_cy=pw user_cy=pw;\n\
-            M optional user_ann=new user_Ann=other username=a; };";
+            M optional user_ann=new user_Ann=other username=a user-di=pw; };";
         let unused = parse(text).unwrap().find_unused_passwords("Server");
         let expected = [
             "line 1: user_ann has no effect: line 3 repeats it",
-            "line 2: User_bob has no effect: write user_ in lower case",
+            "line 2: User_bob has no effect: expected user_ before the name",
+            "line 3: user-di has no effect: expected user_ before the name",
         ];
         assert_eq!(
             Vec::from_iter(unused.iter().map(JaasError::to_string)),

@@ -71,7 +71,7 @@ fn check_name(setting: &Setting) -> Result<Option<Correction>, ConfigError> {
     }
     let mut later_words = path.split_whitespace().skip(1);
     let before_remark = path.split_once([' ', '#', ';', ',']);
-    let mistake = if later_words.any(|word| word.starts_with('#')) {
+    let mistake = if path.contains("# ") || later_words.any(|word| word.starts_with('#')) {
         "the comment would be a part of the path: move it to a line of its own".to_owned()
     } else if path.starts_with(QUOTES) || path.ends_with(QUOTES) {
         "the quotes would be a part of the path: remove them".to_owned()
@@ -88,10 +88,14 @@ fn check_name(setting: &Setting) -> Result<Option<Correction>, ConfigError> {
 
 /// Two lines become one after a backslash, or if a script appends to an unfinished line.
 fn contains_setting(path: &str) -> bool {
-    path.split_once('=').is_some_and(|(before, _)| {
-        let without_id = before.trim_end_matches(|last: char| last.is_ascii_digit());
-        table::keys().any(|key| without_id.ends_with(key.name))
-    })
+    let path = path.to_lowercase();
+    let (before, _) = path.split_once(['=', ':']).unwrap_or_default();
+    let before = before.trim_end_matches(|last: char| last == ' ' || last.is_ascii_digit());
+    // A plain word, such as `version`, is also a likely name of a directory.
+    let is_plain_word = |name: &&str| name.bytes().all(|byte| byte.is_ascii_lowercase());
+    let names = table::keys().map(|key| key.name);
+    let mut names = names.filter(|name| !is_plain_word(name));
+    names.any(|name| before.ends_with(&name.to_lowercase()))
 }
 
 /// Whether Apache's server takes a byte order mark for a part of the key, and so ignores the line.
@@ -148,6 +152,8 @@ mod tests {
             ("data#SSD", "there is data in"),
             ("data;", "there is data in"),
             ("dataclientPort=2181", "the next setting"),
+            ("data ticktime : 3000", "the next setting"),
+            ("data# SSD", "comment"),
             ("dataserver.1=a:1:2", "the next setting"),
         ] {
             for key in ["dataDir", "dataLogDir"] {
@@ -158,7 +164,13 @@ mod tests {
                 assert_eq!(check(&text, &["data", name]), Ok(Vec::new()));
             }
         }
-        for name in ["Ann's data/c#", "data2", "data/new one", "env=prod"] {
+        for name in [
+            "Ann's data/c#",
+            "data2",
+            "data/new one",
+            "env=prod",
+            "version=3",
+        ] {
             let text = format!("dataDir=@/{name}");
             assert_eq!(check(&text, &["data"]), Ok(Vec::new()));
         }

@@ -86,7 +86,10 @@ pub fn parse_distinct_members(text: &str) -> Result<EnsembleConfig, String> {
 pub(super) fn explain_repeated_key(text: &str) -> Option<String> {
     let mut keys = BTreeSet::new();
     for Property { line, key, .. } in parse_text(text).iter().flatten() {
-        if !keys.insert(key.clone()) {
+        // `server.2` and `server.02` are the same member.
+        let (family, number) = key.split_once('.').unwrap_or((key, ""));
+        let number = number.parse::<i64>().map_err(|_| number.to_owned());
+        if !keys.insert((family.to_owned(), number)) {
             return Some(format!("line {line}: {key} is repeated"));
         }
     }

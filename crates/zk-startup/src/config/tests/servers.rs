@@ -91,12 +91,12 @@ fn the_server_lines_can_be_in_a_dynamic_file() {
          version=1000000a3"
     );
     let repeated = TestSources {
-        dynamic_file: Some("server.1=a:1:2\nserver.2=b:1:2\nserver.2=c:1:2\n"),
+        dynamic_file: Some("server.1=a:1:2\nserver.2=b:1:2\nserver.02=c:1:2\n"),
         ..given
     };
     let warnings = repeated.load().unwrap().warnings.concat();
     assert!(
-        warnings.contains("line 3: server.2 is repeated"),
+        warnings.contains("line 3: server.02 is repeated"),
         "{warnings}"
     );
     let wrong = TestSources {
