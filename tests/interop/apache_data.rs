@@ -269,7 +269,7 @@ fn apache_serves_our_snapshots() {
     }
 }
 
-/// Apache's server uses up a zxid for a multi with a null path, but logs nothing for it.
+/// Apache's 3.8 uses up a zxid for a multi with a null path, but logs nothing for it.
 fn create_zxid_gap(server: &ServerProcess) {
     let mut wire = connect(server.address());
     let recorded = "000000010000000e0000000100ffffffffffffffff0000000000000001\
@@ -285,8 +285,10 @@ fn create_zxid_gap(server: &ServerProcess) {
 fn ours_handles_the_gaps_that_apache_leaves_in_its_logs() {
     for digest in [true, false] {
         let directory = tempfile::tempdir().unwrap();
-        let settings =
+        let mut settings =
             golden_settings(directory.path()).with_config_line(&format!("digest.enabled={digest}"));
+        // 3.9.5 logs an error for that request, and so leaves no gap.
+        settings.jars_directory = None;
         let server = ServerProcess::start(ServerKind::Apache, &settings);
         let mut client = super_client(&server);
         fill_tree(&mut client);

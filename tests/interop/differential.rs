@@ -283,7 +283,8 @@ impl RequestGenerator {
             19 => (OpCode::CREATE_TTL, 5, 1_000_000),
             20 => (OpCode::CREATE_TTL, 6, 1_000_000),
             21 => (OpCode::CREATE_TTL, 5, 0),
-            22 => (OpCode::CREATE, 7, 0),
+            // For unknown flags, 3.8.0 refuses that part of a multi, and 3.9.5 the whole request.
+            22 if !in_multi => (OpCode::CREATE, 7, 0),
             _ => (OpCode::CREATE, 3, 0),
         };
         let data = self.random_data();

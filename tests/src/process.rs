@@ -50,6 +50,8 @@ pub struct ServerSettings {
     pub java_options: Vec<String>,
     /// Whether a start uses the `zoo.cfg` that exists, instead of `lines`.
     pub keeps_config_file: bool,
+    /// The directory of the jars of Apache's server. `None` stands for Debian's 3.8.
+    pub jars_directory: Option<String>,
 }
 
 impl ServerSettings {
@@ -72,6 +74,7 @@ impl ServerSettings {
             binary: None,
             java_options: QUICK_START_OPTIONS.map(line).into(),
             keeps_config_file: false,
+            jars_directory: crate::other_jars_directory(),
         }
     }
 
@@ -419,7 +422,10 @@ fn apache_command(settings: &ServerSettings, config: &Path) -> Command {
         .arg("-cp")
         .arg(format!(
             "{}:{}",
-            crate::other_jars_directory().map_or(CLASSPATH.to_owned(), |jars| format!("{jars}/*")),
+            settings
+                .jars_directory
+                .as_ref()
+                .map_or(CLASSPATH.to_owned(), |jars| format!("{jars}/*")),
             compile_apache_launcher().display()
         ))
         .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")
