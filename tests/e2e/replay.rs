@@ -223,6 +223,8 @@ pub(crate) fn replay(server_kind: ServerKind, differences: &[KnownDifference]) {
     for part in lines.split(|line| line.is_empty()) {
         let directory = tempfile::tempdir().unwrap();
         let mut settings = golden_settings(directory.path());
+        // The recordings are those of 3.8.0.
+        settings.jars_directory = None;
         settings
             .lines
             .retain(|line| !line.starts_with("extendedTypesEnabled"));

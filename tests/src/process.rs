@@ -429,6 +429,8 @@ fn apache_command(settings: &ServerSettings, config: &Path) -> Command {
             compile_apache_launcher().display()
         ))
         .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")
+        // 3.9.5 has this mode by default, and then refuses DIGEST-MD5.
+        .arg("-Dzookeeper.fips-mode=false")
         .args(property_flags(settings))
         .arg("ApacheServer")
         .arg(config);
