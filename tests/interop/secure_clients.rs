@@ -39,6 +39,8 @@ fn assert_identity(server: &str, flags: &str, expected: &str) {
         zk_command(server, flags),
     ] {
         let (printed, errors) = run_command(&mut command, "");
+        // Java's client also succeeds without a connection, and then prints no identity at all.
+        assert!(printed.contains("ip: "), "{command:?}: {printed}{errors}");
         let is_proved = |line: &&str| line.starts_with("x509: ") || line.starts_with("sasl: ");
         let proved = printed.lines().find(is_proved).unwrap_or("anonymous");
         assert_eq!(proved, expected, "{command:?}: {printed}{errors}");
@@ -70,7 +72,11 @@ fn clients_use_tls_with_apaches_server() {
 
 fn use_tls(kind: ServerKind) {
     let (directory, secure) = (tempfile::tempdir().unwrap(), reserve_address());
-    let settings = with_secure_port(ServerSettings::new(directory.path()), secure);
+    let mut settings = with_secure_port(ServerSettings::new(directory.path()), secure);
+    if kind == Apache {
+        // By default, the client of 3.8 offers only TLS 1.2, and the server of 3.9.5 only 1.3.
+        settings = settings.with_config_line("ssl.enabledProtocols=TLSv1.2");
+    }
     let _server = ServerProcess::start(kind, &settings);
     let flags = java_tls_flags();
     let options = json!({ "use_ssl": true, "ca": golden("ca.pem") });
