@@ -18,7 +18,7 @@ use crate::java::certificate::parse_certificate;
 use crate::java::der::{DerError, DerReader, EXPLICIT_0, SEQUENCE, SET};
 
 const CASES: usize = 224;
-const JANUARY_2020: Duration = Duration::from_hours(438288);
+const JANUARY_2020: Duration = Duration::from_secs(1_577_836_800);
 const INTEGER: u8 = 0x02;
 const REVOCATION_LISTS: u8 = 0xa1;
 
