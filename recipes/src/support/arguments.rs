@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::layout::is_reserved_name;
 
 /// About 100 years. Every clock can add this duration.
-pub(crate) const DURATION_MAX: Duration = Duration::from_hours(876000);
+pub(crate) const DURATION_MAX: Duration = Duration::from_hours(100 * 365 * 24);
 
 pub(crate) fn invalid_argument(
     name: &'static str,

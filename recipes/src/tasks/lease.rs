@@ -553,7 +553,7 @@ mod tests {
     fn a_record_of_kazoo_round_trips() {
         let text = r#"{"version": 1, "holder": "host-1", "end": "2030-01-31T12:00:00"}"#;
         let record = serde_json::from_str::<LeaseRecord>(text).unwrap();
-        let end = UNIX_EPOCH + Duration::from_hours(526692);
+        let end = UNIX_EPOCH + Duration::from_secs(1_896_091_200);
         let before = end - Duration::from_secs(1);
         assert!(record.is_free("host-1", before).unwrap());
         assert!(!record.is_free("host-2", before).unwrap());

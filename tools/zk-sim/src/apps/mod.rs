@@ -37,9 +37,9 @@ pub(crate) const MARKERS_ROOT: &str = "/.zk-markers";
 /// The times of day of two applications differ by less than this.
 pub(crate) const CLOCK_SKEW_MAX: Duration = Duration::from_millis(200);
 /// The time of day at which the applications begin: 2030-01-01, years ahead of the servers.
-const START_SINCE_UNIX_EPOCH: Duration = Duration::from_hours(525960);
+const START_SINCE_UNIX_EPOCH: Duration = Duration::from_secs(1_893_456_000);
 /// Frequent polls of the recipes would hide lost events.
-const ACL_POLL_INTERVAL: Duration = Duration::from_mins(500);
+const ACL_POLL_INTERVAL: Duration = Duration::from_secs(30_000);
 
 #[derive(Debug)]
 pub(crate) struct SimApp {
