@@ -5,6 +5,7 @@ use serde::{Serialize, Serializer};
 use zk_client::{Error, ErrorKind, Node, Result};
 use zk_proto::path::join;
 use zk_proto::{EphemeralOwner, SessionId, Zxid};
+use zk_recipes::queue::QueueFormat;
 
 use crate::TreeReader;
 
@@ -27,7 +28,7 @@ pub struct RecipeNode {
     pub session: Option<SessionId>,
     /// When the client created the znode. No znode records when a waiter became a holder.
     pub since_ms: i64,
-    /// The beginning of the data, if the data is text.
+    /// The beginning of the data or of a queue's item, if that is text.
     pub text: String,
     /// The beginning of any data, with replacement characters for invalid bytes.
     #[serde(skip)]
@@ -46,13 +47,17 @@ impl RecipeNode {
             _ => None,
         };
         let id = String::from_utf8_lossy(&node.data);
+        // Curator's format puts a binary header before the item of a queue.
+        let format = QueueFormat::Curator;
+        let items = format.parse(name).and(format.decode(node.data.clone()));
+        let content = items.iter().flatten().next().unwrap_or(&node.data);
         Self {
             name: name.to_owned(),
             path,
             version: node.stat.version,
             session,
             since_ms: node.stat.ctime,
-            text: text_preview(&node.data),
+            text: text_preview(content),
             id: id.chars().take(ID_CHARS_MAX).collect(),
             may_be_waiting: false,
             czxid: node.stat.czxid,

@@ -146,7 +146,10 @@ pub async fn detect_recipe(
         && let Some(state) = read_configuration(zk, path, children.contains("staged")).await?
     {
         state
-    } else if detect_queue_format(names).is_some() {
+    } else if let Some(last) = names.iter().rfind(|name| is_item_name(name)) {
+        if is_claim(zk, path, last).await? {
+            return Ok(None);
+        }
         read_queue(zk, path, path, &children).await?
     } else {
         children.names.retain(|name| !is_reserved_name(name));
@@ -224,7 +227,6 @@ async fn is_part_of_other_recipe(
         CRON_ELECTION => return Ok(true),
         "history" => return Ok(names.iter().any(|name| name.starts_with(REVISION_PREFIX))),
         CONFIG_REPORTS => return Ok(names.iter().any(|name| is_config_report(name))),
-        _ if name.ends_with(CLAIMS_SUFFIX) => return Ok(true),
         _ => return is_job_directory(zk, parent, name).await,
     };
     Ok(zk.exists(join(parent, sibling)).await?.is_some())
@@ -242,6 +244,22 @@ async fn child_names(zk: &dyn TreeReader, path: &str) -> Result<ChildList> {
 /// Returns no names if the znode does not exist or the user may not read it.
 async fn child_names_if_readable(zk: &dyn TreeReader, path: &str) -> Result<ChildList> {
     or_empty(child_names(zk, path).await)
+}
+
+fn is_item_name(name: &str) -> bool {
+    QUEUE_FORMATS
+        .iter()
+        .any(|format| format.parse(name).is_some())
+}
+
+/// Whether a child with the name of an item is a consumer's claim. Only claims are ephemeral.
+/// Their directory can have any name, so that name decides only if the child cannot be read.
+async fn is_claim(zk: &dyn TreeReader, directory: &str, name: &str) -> Result<bool> {
+    match zk.exists(join(directory, name)).await {
+        Ok(Some(stat)) => Ok(stat.ephemeral_owner != 0),
+        Err(error) if error.kind() != ErrorKind::NoAuth => Err(error),
+        _ => Ok(directory.ends_with(CLAIMS_SUFFIX)),
+    }
 }
 
 fn detect_queue_format(names: &[String]) -> Option<QueueFormat> {

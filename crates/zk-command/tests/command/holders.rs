@@ -141,6 +141,31 @@ async fn a_search_prints_each_recipe_once_and_continues_after_a_refusal() {
 }
 
 #[tokio::test]
+async fn a_search_recognises_claims_by_their_znodes_and_not_by_their_directory() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    let _guard = Mutex::new(&zk, "/a-claims").lock().await.unwrap();
+    JobQueue::new(&zk, "/b-claims").put(&1).await.unwrap();
+    Queue::new(&zk, "/c-claims").put("first").await.unwrap();
+    // These are claims: in the default directory, and in a `lockPath` of Curator.
+    create_client_node(&zk, "/c-claims-claims/queue-0000000000", "").await;
+    create_client_node(&zk, "/d-locks/queue-0000000000", "").await;
+    let expected = "/a-claims\tlock\t1 holding, 0 waiting\n\
+                    /b-claims\tjob queue\t1 ready, 0 running, 0 delayed, 0 dead\n\
+                    /c-claims\tqueue\tlength 1, 1 in work\n";
+    expect_output(&server, "recipes", expected).await;
+}
+
+#[tokio::test]
+async fn a_queue_shows_the_text_of_its_items_without_the_header_of_their_format() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    Queue::new(&zk, "/q").put("first").await.unwrap();
+    let reports = run_zk(&server, "--json recipes").await.json();
+    assert_eq!(reports[0]["next"][0]["text"], "first");
+}
+
+#[tokio::test]
 async fn the_printed_session_and_znode_are_those_that_other_commands_use() {
     let server = TestServer::start().await.unwrap();
     let zk = server.client().await.unwrap();
