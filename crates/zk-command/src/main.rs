@@ -35,6 +35,9 @@ use std::net::ToSocketAddrs;
 use std::process::ExitCode;
 
 use indicatif::ProgressBar;
+// Only the tests of the feature `suites` use this crate. Without them, cargo reports it as unused.
+#[cfg(all(test, target_os = "linux"))]
+use procfs as _;
 use tokio::sync::mpsc;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
