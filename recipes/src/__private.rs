@@ -10,5 +10,5 @@ pub use crate::job_queue::record::parse_job_record;
 pub use crate::layout::{
     Access, CRON_ELECTION, Contender, ContenderQueue, Family, ItemKey, JOB_QUEUE_PAUSE,
     JobDirectory, LockKind, LockRecipe, Position, REVOKE_REQUEST, Rank, SemaphoreDirectories,
-    format_instance, is_lease_name, is_reserved_name, parse_job_time,
+    format_instance, is_kazoo_lease_name, is_lease_name, is_reserved_name, parse_job_time,
 };

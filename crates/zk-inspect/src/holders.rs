@@ -9,7 +9,8 @@ use zk_client::{Error, ErrorKind, Result};
 use zk_proto::Zxid;
 use zk_proto::path::join;
 use zk_recipes::__private::{
-    CRON_ELECTION, Contender, ContenderQueue, LockRecipe, SemaphoreDirectories, is_lease_name,
+    CRON_ELECTION, Contender, ContenderQueue, LockRecipe, SemaphoreDirectories,
+    is_kazoo_lease_name, is_lease_name,
 };
 use zk_recipes::Layout;
 
@@ -150,11 +151,9 @@ impl SemaphoreListing {
         if queue.is_none() && !leases.names.iter().any(|name| is_lease_name(name)) {
             return Ok(None);
         }
-        // An application may use the names of the directories for its own locks or data.
-        if leases
-            .names
-            .iter()
-            .any(|name| Contender::parse(name).is_some())
+        let queue = queue.unwrap_or_default();
+        if !leases.is_empty_or_has(is_kazoo_lease_name)
+            || !queue.is_empty_or_has(|name| Contender::parse(name).is_some())
         {
             return Ok(None);
         }
@@ -169,7 +168,7 @@ impl SemaphoreListing {
             layout,
             directories,
             leases,
-            queue: queue.unwrap_or_default(),
+            queue,
         }))
     }
 

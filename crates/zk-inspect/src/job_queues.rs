@@ -17,6 +17,7 @@ use zk_recipes::JobId;
 use zk_recipes::queue::QueueFormat;
 
 use crate::nodes::text_preview;
+use crate::reader::list_or_empty;
 use crate::{ChildList, ItemCount, TreeReader, or_empty};
 
 /// The number of jobs that are shown for each state.
@@ -87,11 +88,20 @@ pub(crate) async fn is_job_queue(
     if !has(JobDirectory::Ready) {
         return Ok(false);
     }
-    if has(JobDirectory::Delayed) || has_pause(names) {
+    // A worker creates all directories. Producers and operators create only those that they use.
+    if JobDirectory::ALL.into_iter().all(has) {
         return Ok(true);
     }
-    // Until a worker starts, a producer may have created only `ready`. A plain queue can have the
-    // same name, so the first item that the user may read decides.
+    if has(JobDirectory::Delayed) || has_pause(names) {
+        for directory in [JobDirectory::Ready, JobDirectory::Delayed] {
+            let jobs = list_or_empty(zk, &join(path, directory.name())).await?;
+            if !jobs.is_empty_or_has(|name| directory.is_job_name(name)) {
+                return Ok(false);
+            }
+        }
+        return Ok(true);
+    }
+    // A plain queue can have the name `ready` too, so the first readable item decides.
     let ready = join(path, JobDirectory::Ready.name());
     let items = or_empty(
         zk.list_children(&ready, JOBS_SHOWN_MAX, &is_ready_name)

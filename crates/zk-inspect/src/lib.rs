@@ -7,6 +7,7 @@ mod count;
 mod holders;
 mod job_queues;
 mod nodes;
+mod queues;
 pub mod quota;
 mod reader;
 mod recipes;

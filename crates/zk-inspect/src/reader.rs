@@ -65,6 +65,12 @@ impl ChildList {
     pub(crate) fn contains(&self, name: &str) -> bool {
         self.names.iter().any(|other| other == name)
     }
+
+    /// Whether these can be the children of a recipe's directory, which has such names. The name of
+    /// the directory proves nothing, because applications can use it for their own recipes.
+    pub(crate) fn is_empty_or_has(&self, matches: impl Fn(&str) -> bool) -> bool {
+        self.names.is_empty() || self.names.iter().any(|name| matches(name))
+    }
 }
 
 /// Returns an empty list if the znode does not exist or the user may not read it.
@@ -88,5 +94,19 @@ pub(crate) async fn list_directory(zk: &dyn TreeReader, path: &str) -> Result<Op
     match zk.list_children(path, usize::MAX, &is_shown).await {
         Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
         children => children.map(Some),
+    }
+}
+
+/// Like [`list_directory`], but the list of a missing or unreadable directory is empty.
+pub(crate) async fn list_or_empty(zk: &dyn TreeReader, path: &str) -> Result<ChildList> {
+    let children = list_directory(zk, path).await;
+    or_empty(children.map(Option::unwrap_or_default))
+}
+
+/// Returns the names of the children. Returns no names if the znode does not exist.
+pub(crate) async fn child_names(zk: &dyn TreeReader, path: &str) -> Result<ChildList> {
+    match zk.list_children(path, usize::MAX, &|_| true).await {
+        Err(error) if error.kind() == ErrorKind::NoNode => Ok(ChildList::default()),
+        children => children,
     }
 }

@@ -12,27 +12,19 @@ use zk_recipes::__private::{
 use zk_recipes::Layout;
 use zk_recipes::config::InstanceReport;
 use zk_recipes::cron::CronStatus;
-use zk_recipes::queue::QueueFormat;
 
 use crate::holders::{SemaphoreListing, find_owning_semaphore, read_lock};
 use crate::job_queues::{is_job_directory, is_job_queue, read_job_queue};
 use crate::nodes::read_nodes;
-use crate::{
-    ChildList, HoldersAndWaiters, ItemCount, JobQueueReport, RecipeNode, TreeReader, or_empty,
+use crate::queues::{
+    has_items, is_item_name, is_locking_queue, is_locking_queue_directory, read_locking_queue,
+    read_queue,
 };
+use crate::reader::{child_names, list_or_empty};
+use crate::{ChildList, HoldersAndWaiters, ItemCount, JobQueueReport, RecipeNode, TreeReader};
 
 /// A longer status of a scheduled job is not shown. The recipe writes at most a few kilobytes.
 const CRON_STATUS_BYTES_MAX: usize = 16 * 1024;
-
-const QUEUE_FORMATS: [QueueFormat; 3] = [
-    QueueFormat::Curator,
-    QueueFormat::Simple,
-    QueueFormat::Kazoo,
-];
-/// The suffix of the directory that a queue creates next to its own directory, for its claims.
-const CLAIMS_SUFFIX: &str = "-claims";
-/// The child that replaces this directory if the ACLs allow nothing next to the queue.
-const INNER_CLAIMS: &str = ".zk-claims";
 /// The names of configuration revisions begin with this text.
 const REVISION_PREFIX: &str = "v-";
 
@@ -134,10 +126,8 @@ pub async fn detect_recipe(
     }
 
     let names = &children.names;
-    let state = if children.contains("entries") && children.contains("taken") {
-        let items = join(path, "entries");
-        let children = child_names(zk, &items).await?;
-        read_queue(zk, path, &items, &children).await?
+    let state = if is_locking_queue(zk, path, names).await? {
+        read_locking_queue(zk, path).await?
     } else if is_job_queue(zk, path, names).await? {
         RecipeState::JobQueue(read_job_queue(zk, path, names).await?)
     } else if children.contains(CRON_ELECTION) {
@@ -146,11 +136,11 @@ pub async fn detect_recipe(
         && let Some(state) = read_configuration(zk, path, children.contains("staged")).await?
     {
         state
-    } else if let Some(last) = names.iter().rfind(|name| is_item_name(name)) {
-        if is_claim(zk, path, last).await? {
-            return Ok(None);
-        }
-        read_queue(zk, path, path, &children).await?
+    } else if has_items(zk, path, names).await? {
+        read_queue(zk, path, &children).await?
+    } else if names.iter().any(|name| is_item_name(name)) {
+        // These are claims, which their queue shows.
+        return Ok(None);
     } else {
         children.names.retain(|name| !is_reserved_name(name));
         return detect_clients(zk, path, &children).await;
@@ -221,88 +211,13 @@ async fn is_part_of_other_recipe(
     if path.split('/').any(is_reserved_name) {
         return Ok(true);
     }
-    let sibling = match name {
-        "entries" => "taken",
-        "taken" => "entries",
-        CRON_ELECTION => return Ok(true),
-        "history" => return Ok(names.iter().any(|name| name.starts_with(REVISION_PREFIX))),
-        CONFIG_REPORTS => return Ok(names.iter().any(|name| is_config_report(name))),
-        _ => return is_job_directory(zk, parent, name).await,
-    };
-    Ok(zk.exists(join(parent, sibling)).await?.is_some())
-}
-
-/// Returns the names of the children. Returns no names if the znode does not exist.
-async fn child_names(zk: &dyn TreeReader, path: &str) -> Result<ChildList> {
-    match zk.list_children(path, usize::MAX, &|_| true).await {
-        Err(error) if error.kind() == ErrorKind::NoNode => Ok(ChildList::default()),
-        children => children,
+    match name {
+        CRON_ELECTION => Ok(true),
+        "history" => Ok(names.iter().any(|name| name.starts_with(REVISION_PREFIX))),
+        CONFIG_REPORTS => Ok(names.iter().any(|name| is_config_report(name))),
+        _ if is_locking_queue_directory(zk, parent, name).await? => Ok(true),
+        _ => is_job_directory(zk, parent, name).await,
     }
-}
-
-/// Returns the names of the children of a directory without which the recipe is still complete.
-/// Returns no names if the znode does not exist or the user may not read it.
-async fn child_names_if_readable(zk: &dyn TreeReader, path: &str) -> Result<ChildList> {
-    or_empty(child_names(zk, path).await)
-}
-
-fn is_item_name(name: &str) -> bool {
-    QUEUE_FORMATS
-        .iter()
-        .any(|format| format.parse(name).is_some())
-}
-
-/// Whether a child with the name of an item is a consumer's claim. Only claims are ephemeral.
-/// Their directory can have any name, so that name decides only if the child cannot be read.
-async fn is_claim(zk: &dyn TreeReader, directory: &str, name: &str) -> Result<bool> {
-    match zk.exists(join(directory, name)).await {
-        Ok(Some(stat)) => Ok(stat.ephemeral_owner != 0),
-        Err(error) if error.kind() != ErrorKind::NoAuth => Err(error),
-        _ => Ok(directory.ends_with(CLAIMS_SUFFIX)),
-    }
-}
-
-fn detect_queue_format(names: &[String]) -> Option<QueueFormat> {
-    let is_used = |format: &QueueFormat| names.iter().any(|name| format.parse(name).is_some());
-    QUEUE_FORMATS.into_iter().find(is_used)
-}
-
-/// Reads the queue at `path`. Its items are the `children` of `items`.
-async fn read_queue(
-    zk: &dyn TreeReader,
-    path: &str,
-    items: &str,
-    children: &ChildList,
-) -> Result<RecipeState> {
-    let names = &children.names;
-    let format = detect_queue_format(names).unwrap_or_default();
-    let mut keyed: Vec<_> = names
-        .iter()
-        .filter_map(|name| Some((format.parse(name)?, name.as_str())))
-        .collect();
-    keyed.sort_unstable();
-    let claims = if names.iter().any(|name| name == INNER_CLAIMS) {
-        join(path, INNER_CLAIMS)
-    } else if items == path {
-        format!("{path}{CLAIMS_SUFFIX}")
-    } else {
-        join(path, "taken")
-    };
-    let claimed = child_names_if_readable(zk, &claims).await?;
-    let in_order = Vec::from_iter(keyed.iter().map(|(_, name)| *name));
-    let mut next = read_nodes(zk, items, &in_order).await?.nodes;
-    let shown = next.iter().map(|item| item.name.clone());
-    let shown = Vec::from_iter(shown.filter(|name| claimed.contains(name)));
-    for claim in read_nodes(zk, &claims, &shown).await?.nodes {
-        if let Some(item) = next.iter_mut().find(|item| item.name == claim.name) {
-            item.session = claim.session;
-        }
-    }
-    Ok(RecipeState::Queue {
-        length: keyed.len() + children.omitted,
-        claimed: claimed.count(),
-        next,
-    })
 }
 
 async fn read_cron_job(zk: &dyn TreeReader, path: &str) -> Result<RecipeState> {
@@ -346,7 +261,7 @@ async fn read_configuration(
 }
 
 async fn read_config_instances(zk: &dyn TreeReader, path: &str) -> Result<Vec<InstanceReport>> {
-    let names = child_names_if_readable(zk, &join(path, CONFIG_REPORTS)).await?;
+    let names = list_or_empty(zk, &join(path, CONFIG_REPORTS)).await?;
     if !names.names.iter().any(|name| is_config_report(name)) {
         return Ok(Vec::new());
     }

@@ -21,8 +21,8 @@ pub use item::{ItemKey, QueueFormat, Rank};
 pub use job::{JOB_QUEUE_PAUSE, JobDirectory, parse_job_time};
 pub(crate) use job::{READY_JOB_PREFIX, parse_job_id_text, timed_job_name};
 pub use name::{escape_name, unescape_name};
-pub(crate) use semaphore::{LEASE_PREFIX, is_kazoo_lease_name};
-pub use semaphore::{SemaphoreDirectories, is_lease_name};
+pub(crate) use semaphore::LEASE_PREFIX;
+pub use semaphore::{SemaphoreDirectories, is_kazoo_lease_name, is_lease_name};
 
 /// Precedes the label of a client that waits for several permits of a semaphore.
 pub(crate) const MANY_PERMITS_PREFIX: &str = "many-";

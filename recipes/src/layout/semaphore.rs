@@ -56,7 +56,8 @@ impl SemaphoreDirectories {
 
 /// Whether a child of the semaphore's own znode has the name of a lease in kazoo's layout. kazoo
 /// names it with a UUID, and this crate as Curator does.
-pub(crate) fn is_kazoo_lease_name(name: &str) -> bool {
+#[must_use]
+pub fn is_kazoo_lease_name(name: &str) -> bool {
     let is_uuid = name.len() == 32 && name.bytes().all(|digit| digit.is_ascii_hexdigit());
     is_uuid || is_lease_name(name)
 }

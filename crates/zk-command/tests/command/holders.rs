@@ -1,6 +1,9 @@
 //! `zk holders` and `zk recipes`. `tests/interop/recipes.rs` has the znodes of real Curator and
 //! kazoo.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -66,7 +69,12 @@ const TREES: [(&str, &str, &str); 12] = [
     ("/d", "/lock-2147483647 /lock--2147483648", "lock 0|1"),
     // The servers have deleted the empty queue.
     ("/e", "/leases/lease-0000000001", "semaphore 0|"),
-    ("/f", "/leases/a /locks/lock-0000000001", "semaphore 0|1"),
+    // A lease of kazoo has no label.
+    (
+        "/f",
+        "/leases/0123456789abcdef0123456789abcdef /locks/lock-0000000001",
+        "semaphore 0|1",
+    ),
     // Curator's first waiter has created its lease.
     (
         "/g",
@@ -141,18 +149,66 @@ async fn a_search_prints_each_recipe_once_and_continues_after_a_refusal() {
 }
 
 #[tokio::test]
-async fn a_search_recognises_claims_by_their_znodes_and_not_by_their_directory() {
+async fn a_recipe_is_found_although_its_name_is_that_of_a_part_of_another_recipe() {
     let server = TestServer::start().await.unwrap();
     let zk = server.client().await.unwrap();
-    let _guard = Mutex::new(&zk, "/a-claims").lock().await.unwrap();
-    JobQueue::new(&zk, "/b-claims").put(&1).await.unwrap();
-    Queue::new(&zk, "/c-claims").put("first").await.unwrap();
-    // These are claims: in the default directory, and in a `lockPath` of Curator.
-    create_client_node(&zk, "/c-claims-claims/queue-0000000000", "").await;
-    create_client_node(&zk, "/d-locks/queue-0000000000", "").await;
-    let expected = "/a-claims\tlock\t1 holding, 0 waiting\n\
-                    /b-claims\tjob queue\t1 ready, 0 running, 0 delayed, 0 dead\n\
-                    /c-claims\tqueue\tlength 1, 1 in work\n";
+    let mut expected = BTreeSet::new();
+    let pairs = [
+        ["leases", "locks"],
+        ["entries", "taken"],
+        ["ready", "delayed"],
+        ["ready", "paused"],
+        ["history", "instances"],
+        ["auto", "auto-claims"],
+    ];
+    for (number, names) in pairs.into_iter().enumerate() {
+        for name in names {
+            let mut add = |directory: &str, state: &str| {
+                let path = format!("/{directory}{number}/{name}");
+                expected.insert(format!("{path}\t{state}"));
+                path
+            };
+            let lock = add("lock", "lock\t1 holding, 0 waiting");
+            create_client_node(&zk, &format!("{lock}/lock-0000000001"), "").await;
+            let group = add("group", "group\tmembers 1");
+            create_client_node(&zk, &format!("{group}/pod-1"), "").await;
+            let queue = add("queue", "queue\tlength 1, 0 in work");
+            Queue::new(&zk, queue).put("a").await.unwrap();
+            let jobs = add("jobs", "job queue\t1 ready, 0 running, 0 delayed, 0 dead");
+            JobQueue::new(&zk, jobs).put(&1).await.unwrap();
+        }
+    }
+
+    let found = run_zk(&server, "recipes").await;
+    let found = BTreeSet::from_iter(found.text().lines().map(str::to_owned));
+    assert_eq!(found, expected);
+}
+
+#[tokio::test]
+async fn a_lock_beside_a_group_named_leases_shows_its_own_holder() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    create_client_node(&zk, "/app/leases/pod-1", "member").await;
+    create_client_node(&zk, "/app/locks/lock-0000000001", "holder").await;
+    let report = read_report(&server, "/app/locks").await;
+    assert_eq!(summarize(&report), "lock holder|");
+}
+
+#[tokio::test]
+async fn the_parts_of_a_queue_are_no_recipes_of_their_own() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    Queue::new(&zk, "/a").put("a").await.unwrap();
+    create_client_node(&zk, "/a-claims/queue-0000000000", "").await;
+    // Curator's `lockPath` can have any name.
+    create_client_node(&zk, "/b-locks/queue-0000000000", "").await;
+    zk.ensure("/c/entries/entry-100-0000000000").await.unwrap();
+    create_client_node(&zk, "/c/taken/entry-100-0000000000", "").await;
+    let jobs = JobQueue::new(&zk, "/d");
+    jobs.put_after(Duration::from_hours(1), &1).await.unwrap();
+    let expected = "/a\tqueue\tlength 1, 1 in work\n\
+                    /c\tqueue\tlength 1, 1 in work\n\
+                    /d\tjob queue\t0 ready, 0 running, 1 delayed, 0 dead\n";
     expect_output(&server, "recipes", expected).await;
 }
 
@@ -198,12 +254,13 @@ async fn a_schedule_and_the_queue_of_a_semaphore_lead_to_their_holders() {
     create_client_node(&zk, "/c/cron-election/lock-0000000001", "0").await;
     assert_eq!(summary_of("/c").await, "election 0|");
 
-    create_client_node(&zk, "/g/leases/a", "0").await;
+    let lease = "/g/leases/lease-0000000001";
+    create_client_node(&zk, lease, "0").await;
     create_client_node(&zk, "/g/locks/lock-0000000001", "1").await;
     // The first client in the queue of a semaphore has no permit.
     assert_eq!(summary_of("/g/locks").await, "semaphore 0|1");
     // If that client hangs, it blocks the others although all permits are free.
-    zk.delete("/g/leases/a").await.unwrap();
+    zk.delete(lease).await.unwrap();
     assert_eq!(summary_of("/g").await, "semaphore |1");
 }
 
