@@ -304,7 +304,8 @@ fn client_error_hint(error: &zk_client::Error) -> Option<String> {
         ),
         ErrorKind::NoAuth if error.op() == OpCode::GET_ACL && error.hint().is_none() => {
             "only a user with the permission r or a, or the super user, can read this ACL; log in \
-             with --auth-file or addauth; the server's setting superDigest names the super user"
+             with --auth-file or addauth; DigestAuthenticationProvider.superDigest in zoo.cfg \
+             names the super user"
                 .to_owned()
         }
         ErrorKind::NoAuth => {

@@ -59,8 +59,8 @@ pub(crate) async fn print_recipes(session: &CliSession, out: Printer, top: &str)
     }
     if is_empty {
         let notice = format_args!(
-            "no recipe in {top}; it may be a part of a recipe above it, and a free lock or an \
-             empty queue has no znodes"
+            "no recipe in {top}; it may be a part of a recipe above it, and free locks, empty \
+             queues, barriers and idle task pools are not listed"
         );
         print_notice(out.is_json(), notice);
     }
