@@ -72,11 +72,7 @@ fn clients_use_tls_with_apaches_server() {
 
 fn use_tls(kind: ServerKind) {
     let (directory, secure) = (tempfile::tempdir().unwrap(), reserve_address());
-    let mut settings = with_secure_port(ServerSettings::new(directory.path()), secure);
-    if kind == Apache {
-        // By default, the client of 3.8 offers only TLS 1.2, and the server of 3.9.5 only 1.3.
-        settings = settings.with_config_line("ssl.enabledProtocols=TLSv1.2");
-    }
+    let settings = with_secure_port(ServerSettings::new(directory.path()), secure);
     let _server = ServerProcess::start(kind, &settings);
     let flags = java_tls_flags();
     let options = json!({ "use_ssl": true, "ca": golden("ca.pem") });

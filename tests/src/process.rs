@@ -431,6 +431,8 @@ fn apache_command(settings: &ServerSettings, config: &Path) -> Command {
         .arg("-Dorg.slf4j.simpleLogger.showDateTime=true")
         // 3.9.5 has this mode by default, and then refuses DIGEST-MD5.
         .arg("-Dzookeeper.fips-mode=false")
+        // By default, the client of 3.8 offers only TLS 1.2, and the server of 3.9.5 only 1.3.
+        .arg("-Dzookeeper.ssl.enabledProtocols=TLSv1.2")
         .args(property_flags(settings))
         .arg("ApacheServer")
         .arg(config);
