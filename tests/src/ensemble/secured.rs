@@ -11,7 +11,8 @@ use super::gateway::SecureGateways;
 use super::{Ensemble, EnsembleSettings};
 use crate::{GuidePage, ServerKind};
 
-const SHIPPED_CONFIG: &str = include_str!("../../../deploy/zoo.cfg");
+/// The file is a symbolic link to `deploy/zoo.cfg`, so that `cargo package` includes it.
+const SHIPPED_CONFIG: &str = include_str!("zoo.cfg");
 const MEMBER_LINES: &str = "server.1=zk1:2888:3888
 server.2=zk2:2888:3888
 server.3=zk3:2888:3888
