@@ -82,6 +82,26 @@ pub enum Error {
         /// The path of the recipe.
         path: String,
     },
+    /// The znodes show that another recipe uses the path. The two would not exclude each other, or
+    /// would change each other's znodes.
+    #[error("{path:?} is the path of {recipe}; give each recipe a path of its own")]
+    #[non_exhaustive]
+    OtherRecipe {
+        /// The path of the other recipe.
+        path: String,
+        /// The other recipe, such as "a semaphore".
+        recipe: &'static str,
+    },
+    /// The recipe needs a znode whose name, kind or data does not fit its layout. So the znode
+    /// belongs to somebody else, and the recipe has not changed it.
+    #[error("{path:?} is not {expected}; choose another path for the recipe, or move that znode")]
+    #[non_exhaustive]
+    ForeignZnode {
+        /// The znode.
+        path: String,
+        /// The znode that the recipe needs there, such as "a barrier".
+        expected: &'static str,
+    },
     /// The client has lost what its guard held.
     #[error(transparent)]
     Lost(#[from] Lost),
@@ -151,6 +171,8 @@ impl Error {
             | Self::InvalidArgument { .. }
             | Self::InvalidLimit { .. }
             | Self::OtherLayout { .. }
+            | Self::OtherRecipe { .. }
+            | Self::ForeignZnode { .. }
             | Self::NoInstance
             | Self::NotConnected => Outcome::NotApplied,
         }
