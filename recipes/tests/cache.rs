@@ -334,7 +334,7 @@ async fn an_unreadable_znode_is_left_out_and_read_later() {
 #[tokio::test]
 async fn a_change_whose_event_the_server_withheld_is_found() {
     let server = start_server_on_real_clock().await;
-    let ProxiedClient { zk, .. } = &ProxiedClient::connect(&server).await;
+    let ProxiedClient { zk, .. } = &ProxiedClient::connect_without_extensions(&server).await;
     zk.create("/a", "1").await.unwrap();
     let cache = NodeCache::new(zk, "/a");
     or_timeout(cache.ready()).await.unwrap();

@@ -159,7 +159,8 @@ async fn a_refused_release_continues_when_the_acl_is_repaired() {
 #[tokio::test]
 async fn an_idle_consumer_finds_an_item_that_was_unreadable_when_it_arrived() {
     let server = start_server_on_real_clock().await;
-    let client = ProxiedClient::connect(&server).await;
+    // With the extensions, the server would report the new ACL, and no poll would be needed.
+    let client = ProxiedClient::connect_without_extensions(&server).await;
     let zk = &client.zk;
     zk.ensure("/q").await.unwrap();
     let mut items = Queue::new(zk, "/q").items();

@@ -377,6 +377,7 @@ impl<T> Session<T> {
                         open.validity.on_disconnect_timeout_cancelled();
                     }
                 }
+                Ok(event) if event.event == EventType::None => self.on_acl_change(&event.path),
                 Ok(event) => self.on_event(now, header.zxid, &event),
                 Err(_) => self.on_protocol_violation(now),
             },
@@ -386,6 +387,19 @@ impl<T> Session<T> {
             }
             Xid::PING => self.on_ping_reply(now, header.zxid),
             _ => self.on_reply(now, header, reader),
+        }
+    }
+
+    /// Reports a gap to the persistent watchers of a znode that an ACL has hidden or revealed.
+    fn on_acl_change(&mut self, path: &str) {
+        let (since, cause) = (Zxid::ZERO, GapCause::AclChanged);
+        for watcher in self.watches.persistent_watchers_of(path) {
+            self.actions.push_back(SessionAction::NotifyWatcher {
+                watcher,
+                item: Ok(WatchEvent::Gap { since, cause }),
+                notified_zxid: since,
+                last: false,
+            });
         }
     }
 

@@ -337,6 +337,19 @@ impl WatcherTable {
             .collect()
     }
 
+    /// The persistent watchers that receive the events of `path`.
+    pub(super) fn persistent_watchers_of(&self, path: &str) -> Vec<WatcherId> {
+        let direct = self.watchers_at(path);
+        let direct = direct.filter(|(_, watcher)| watcher.watch_kind.is_persistent());
+        let above = ancestors(path).flat_map(|ancestor| self.watchers_at(ancestor));
+        let recursive = above.filter(|(_, watcher)| watcher.watch_kind == WatchKind::Recursive);
+        direct
+            .chain(recursive)
+            .filter(|(_, watcher)| watcher.is_confirmed())
+            .map(|(id, _)| id)
+            .collect()
+    }
+
     /// The watchers whose watches the server has set.
     fn confirmed_watchers(&self) -> impl Iterator<Item = (WatcherId, &Watcher)> {
         self.by_id

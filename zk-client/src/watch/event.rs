@@ -70,6 +70,9 @@ pub enum GapCause {
     /// The server has no recursive watches, and znodes were deleted before the client could watch
     /// them one by one.
     Unwatched,
+    /// A new ACL has hidden a watched znode from this client, or has revealed one. Servers send no
+    /// events for a hidden znode, so the gap begins at zxid zero. Only `zk-server` reports this.
+    AclChanged,
 }
 
 impl fmt::Display for GapCause {
@@ -80,6 +83,7 @@ impl fmt::Display for GapCause {
             Self::HistoryLost => "the ensemble has lost data that the client had seen",
             Self::Overflow => "events were read too slowly",
             Self::Unwatched => "znodes were deleted before they were watched",
+            Self::AclChanged => "an ACL has hidden or revealed a znode",
         })
     }
 }

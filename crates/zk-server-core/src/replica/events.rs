@@ -11,6 +11,11 @@
 //!
 //! A connection sends all its events before it serves another request, and only its own requests
 //! add to its watches. So it finds the watches that it had when the transaction was applied.
+//!
+//! A client receives no events of a znode that it may not read, so its copy can become wrong.
+//! Therefore a setACL that hides or reveals a znode causes a *gap event*, which has the type None
+//! and the znode's path. The client could find out the same by reading the znode. Only persistent
+//! watchers that have requested the extensions receive it, because Apache's clients expect none.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -19,7 +24,7 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 
 use zk_proto::path::parent_of;
-use zk_proto::{EventType, KeeperState, Perms, ReplyHeader, Response, WatcherEvent, Zxid};
+use zk_proto::{EventType, KeeperState, Perms, ReplyHeader, Response, Txn, WatcherEvent, Zxid};
 
 use super::Replica;
 use super::watch_table::WatchListId;
@@ -47,6 +52,8 @@ struct NumberedEvent {
     number: u64,
     /// The znode's ACL at the time of the change.
     acl: SharedAcl,
+    /// For a gap event, the ACL that the transaction has set.
+    new_acl: Option<SharedAcl>,
     notification: Arc<WatchNotification>,
 }
 
@@ -110,15 +117,39 @@ impl Replica {
                 ZnodeChangeKind::DataChanged => EventType::NodeDataChanged,
                 ZnodeChangeKind::Deleted => EventType::NodeDeleted,
             };
-            self.collect_event(zxid, event, &change.path, change.acl);
+            self.collect_event(zxid, event, &change.path, change.acl, None);
             if event != EventType::NodeDataChanged {
                 let (event, parent) = (EventType::NodeChildrenChanged, parent_of(&change.path));
-                self.collect_event(zxid, event, parent, change.parent_acl);
+                self.collect_event(zxid, event, parent, change.parent_acl, None);
             }
         }
     }
 
-    fn collect_event(&mut self, zxid: Zxid, event: EventType, path: &str, acl: SharedAcl) {
+    /// Returns the path and the present ACL of a watched znode whose ACL the transaction replaces.
+    pub(super) fn find_replaced_acl<'t>(&self, txn: &'t Txn) -> Option<(&'t str, SharedAcl)> {
+        match txn {
+            Txn::SetAcl { path, .. } if self.watches.may_trigger(path) => {
+                Some((path, self.tree.get(path)?.acl().clone()))
+            }
+            _ => None,
+        }
+    }
+
+    /// Adds the gap event of an applied setACL to the lists that watch its znode.
+    pub(super) fn collect_gap_event(&mut self, zxid: Zxid, path: &str, old_acl: SharedAcl) {
+        if let Some(new_acl) = self.tree.get(path).map(|node| node.acl().clone()) {
+            self.collect_event(zxid, EventType::None, path, old_acl, Some(new_acl));
+        }
+    }
+
+    fn collect_event(
+        &mut self,
+        zxid: Zxid,
+        event: EventType,
+        path: &str,
+        acl: SharedAcl,
+        new_acl: Option<SharedAcl>,
+    ) {
         let lists = self.watches.matching_lists(event, path);
         self.steps += lookup_steps(path) + lists.len() * ITEM_STEPS;
         if lists.is_empty() {
@@ -129,6 +160,7 @@ impl Replica {
         self.events.all.push(NumberedEvent {
             number: self.events.last_number,
             acl,
+            new_acl,
             notification: new_notification(zxid, event, path),
         });
         for (list, _) in &lists {
@@ -237,6 +269,10 @@ impl Replica {
         list: WatchListId,
         event: &NumberedEvent,
     ) -> bool {
+        if let Some(new_acl) = &event.new_acl {
+            self.send_gap_if_due(slot, list, event, new_acl);
+            return true;
+        }
         let conn = self.conns.get_mut(slot);
         let may_read = || {
             self.policy
@@ -253,6 +289,26 @@ impl Replica {
             }
         }
         true
+    }
+
+    /// Sends a gap event if exactly one of its two ACLs lets the client read the znode.
+    fn send_gap_if_due(
+        &mut self,
+        slot: ConnSlot,
+        list: WatchListId,
+        event: &NumberedEvent,
+        new_acl: &SharedAcl,
+    ) {
+        let conn = self.conns.get_mut(slot);
+        let may_read = |acl: &SharedAcl| self.policy.authorize(&conn.identities, acl, Perms::READ);
+        let is_due = conn.wants_extensions
+            && conn.queue.last_event != event.number
+            && self.watches.has_persistent_watch(slot, list)
+            && may_read(&event.acl) != may_read(new_acl);
+        if is_due {
+            conn.queue.last_event = event.number;
+            self.send_event(slot, Arc::clone(&event.notification));
+        }
     }
 
     pub(super) fn send_event(&mut self, slot: ConnSlot, notification: Arc<WatchNotification>) {
@@ -272,7 +328,7 @@ impl Replica {
 
 pub(super) fn new_notification(zxid: Zxid, event: EventType, path: &str) -> Arc<WatchNotification> {
     let state = match event {
-        EventType::None => KeeperState::Disconnected,
+        EventType::None if path.is_empty() => KeeperState::Disconnected,
         _ => KeeperState::SyncConnected,
     };
     let path = path.into();

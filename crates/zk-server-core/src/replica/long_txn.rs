@@ -56,9 +56,14 @@ impl Replica {
         let stage = if steps > self.scheduler.chunk_steps() && has_parts(txn) {
             ApplyStage::Applying(ApplyProgress::default())
         } else {
+            let replaced_acl = self.find_replaced_acl(txn);
             let is_watched = |path: &str| self.watches.may_trigger(path);
             let mut applied = self.tree.apply_with_watch_filter(header, txn, &is_watched);
             self.steps += steps;
+            if let Some((path, old_acl)) = replaced_acl {
+                self.collect_gap_event(header.zxid, path, old_acl);
+                steps += self.distribute_events();
+            }
             if !applied.changes.is_empty() {
                 self.collect_events(header.zxid, core::mem::take(&mut applied.changes));
                 steps += self.distribute_events();

@@ -485,6 +485,13 @@ impl WatchTable {
             .collect()
     }
 
+    /// Whether the connection is in the list with a watch that outlasts its events.
+    pub(crate) fn has_persistent_watch(&self, slot: ConnSlot, id: WatchListId) -> bool {
+        let persistent = WatchModes::PERSISTENT | WatchModes::RECURSIVE;
+        let modes = self.modes(slot, id.path_id, id.kind);
+        modes.is_some_and(|modes| id.matches(modes) && modes.intersects(persistent))
+    }
+
     /// Returns `None` if the connection is no longer in the list, and otherwise the result of
     /// `may_read`. If that is `true`, the connection's standard watch ends.
     pub(crate) fn trigger(
