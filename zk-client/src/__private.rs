@@ -21,6 +21,7 @@ pub use crate::ops::leaf_acl::LeafKind;
 pub use crate::ops::marker::MARKER_DIRECTORY;
 pub use crate::ops::pages::PageNames;
 pub use crate::ops::pipeline::{PIPELINE_DEPTH, pipeline};
+pub use crate::ops::read_nodes::{CzxidFallback, PIN_PREFIX, ReadNodes};
 pub use crate::ops::retry::Retry;
 pub use crate::ops::txn::TxnOwned;
 pub use crate::ops::value_node::{KEEP_NODE, ValueNode};

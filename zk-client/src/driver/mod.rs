@@ -669,6 +669,7 @@ impl Driver {
         {
             session_info.set_valid_until(until);
             session_info.set_write_timeout(self.session.measured_write_timeout());
+            session_info.set_lacks_extensions(self.session.lacks_extensions());
         }
     }
 

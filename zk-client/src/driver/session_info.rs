@@ -1,6 +1,6 @@
 //! The state of one session, which the client's task shares with all handles.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ pub(crate) struct SessionInfo {
     /// `watch` does not guarantee.
     renewal_wait_lock: Mutex<()>,
     write_timeout_ms: AtomicU64,
+    lacks_extensions: AtomicBool,
     end: OnceLock<SessionEnd>,
     /// The task cancels this after it has set `end`.
     ended: CancellationToken,
@@ -61,6 +62,7 @@ impl SessionInfo {
             validity_shortened: Notify::new(),
             renewal_wait_lock: Mutex::default(),
             write_timeout_ms: AtomicU64::new(0),
+            lacks_extensions: AtomicBool::new(false),
             end: OnceLock::new(),
             ended: CancellationToken::new(),
             idle_keys: std::sync::Mutex::default(),
@@ -87,6 +89,15 @@ impl SessionInfo {
         self.marker_refusals
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_lacks_extensions(&self, lacks_them: bool) {
+        self.lacks_extensions.store(lacks_them, Ordering::Relaxed);
+    }
+
+    /// Whether the session is connected to a server without the extensions.
+    pub(crate) fn lacks_extensions(&self) -> bool {
+        self.lacks_extensions.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_write_timeout(&self, timeout: Duration) {

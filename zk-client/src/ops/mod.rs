@@ -22,6 +22,7 @@ mod parents;
 pub(crate) mod pending;
 pub(crate) mod pipeline;
 mod read;
+pub(crate) mod read_nodes;
 pub(crate) mod retry;
 mod take;
 pub(crate) mod tree;

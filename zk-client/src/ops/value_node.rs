@@ -24,8 +24,9 @@ use zk_proto::{Add, ExtendedOp, OpCode};
 use super::Node;
 use super::commit_once::AppliedTxn;
 use super::derived_acl::AclRule;
+use super::read_nodes::{CzxidFallback, ReadNodes};
 use super::txn::{Txn, is_extension_refused, mismatched_results_error};
-use crate::{Error, ErrorKind, Handle, IntoData, Result, RetryPolicy};
+use crate::{Error, ErrorKind, Handle, IntoData, Outcome, Result, RetryPolicy};
 
 /// The child that keeps the servers from deleting a container with a value.
 pub const KEEP_NODE: &str = ".zk-keep";
@@ -188,7 +189,7 @@ impl ValueNode {
             // This read costs no round trip. After a conflict, it returns the winner's value.
             let next = lazy(|_| self.zk.get(&*self.path).optional());
             let sent = Instant::now();
-            let (is_written, next) = join(self.commit(txn), next).await;
+            let (is_written, next) = join(self.commit(txn, node.as_ref()), next).await;
             if is_written? {
                 self.update_backoff_factor(|backoff_factor| backoff_factor - 1);
                 return Ok(result);
@@ -213,7 +214,7 @@ impl ValueNode {
     /// Creates the znode, or replaces any version of `old`. Returns `false` after a conflict.
     async fn try_write(&self, old: Option<&Node>, data: Bytes) -> Result<bool> {
         match self.prepare_write(old, None, data).await? {
-            Some(txn) => self.commit(txn).await,
+            Some(txn) => self.commit(txn, None).await,
             None => Ok(false),
         }
     }
@@ -236,11 +237,18 @@ impl ValueNode {
     }
 
     /// Returns `false` after a conflict, and after it has created a missing parent.
-    async fn commit(&self, txn: Txn) -> Result<bool> {
-        let Err(error) = txn.commit_once_without_results().await else {
+    /// `base` is the znode from which the new data was computed.
+    async fn commit(&self, txn: Txn, base: Option<&Node>) -> Result<bool> {
+        // A pin would double the writes, and would make the znode look like a container.
+        let mut read_nodes = ReadNodes::new(&self.zk, CzxidFallback::Report);
+        if let Some(base) = base {
+            read_nodes = read_nodes.with(&self.path, &base.stat);
+        }
+        let Err(error) = read_nodes.commit_once(&txn).await else {
             return Ok(true);
         };
         match error.kind() {
+            _ if error.outcome() == Outcome::Unknown => return Err(error),
             ErrorKind::BadVersion | ErrorKind::NodeExists => {}
             ErrorKind::NoNode => {
                 let zk = self.zk.with_retry(RetryPolicy::until_answered());

@@ -43,6 +43,14 @@ impl<T> Session<T> {
         true
     }
 
+    /// Whether the session is connected to a server without the extensions.
+    pub(crate) fn lacks_extensions(&self) -> bool {
+        match &self.phase {
+            ConnectionPhase::Established(connection) => !connection.has_extensions,
+            _ => false,
+        }
+    }
+
     /// Replaces an extension with Apache's request if the server has no extensions. Returns an
     /// error if there is no such request.
     pub(super) fn adapt_to_server(&self, request: &mut Request) -> Result<(), ErrorKind> {
