@@ -1,14 +1,19 @@
 //! The parsers of names and of jobs, for tools that show what the recipes have created, such as the
 //! web console. These items can change in any release.
 
-pub use crate::config::report::{CONFIG_REPORTS, is_config_report, read_config_reports};
+pub use crate::config::report::read_config_reports;
 pub use crate::job_queue::actions::{JobAction, JobProgress, change_all_jobs, change_listed_jobs};
 pub use crate::job_queue::actions_by_id::{JobOutcome, JobOutcomes, change_jobs_by_id};
 pub use crate::job_queue::document::is_job_document;
 pub use crate::job_queue::inspection::estimate_job_stats;
 pub use crate::job_queue::record::parse_job_record;
+pub use crate::layout::config::{
+    CONFIG_HISTORY, CONFIG_REPORTS, CONFIG_STAGED, is_config_history, is_config_report,
+    is_config_report_node, is_config_revision, is_staged_value, parse_revision_name,
+};
 pub use crate::layout::{
     Access, CRON_ELECTION, Contender, ContenderQueue, Family, ItemKey, JOB_QUEUE_PAUSE,
     JobDirectory, LockKind, LockRecipe, Position, REVOKE_REQUEST, Rank, SemaphoreDirectories,
-    format_instance, is_kazoo_lease_name, is_lease_name, is_reserved_name, parse_job_time,
+    format_instance, is_kazoo_lease_name, is_lease_name, is_reserved_name, is_service_instance,
+    parse_job_time,
 };

@@ -39,6 +39,19 @@ pub enum Error {
         /// The path of the configuration.
         path: String,
     },
+    /// The counter of an [`IdAllocator`](crate::IdAllocator) has gone back, for example in a
+    /// restore from a backup. It would repeat ids.
+    #[error(
+        "the counter {path:?} has gone back, and would repeat ids; raise it above {highest_id}, \
+         and above the ids of all other clients"
+    )]
+    #[non_exhaustive]
+    CounterWentBack {
+        /// The path of the counter.
+        path: String,
+        /// The highest id that this allocator has reserved.
+        highest_id: i64,
+    },
     /// The instances do not all use a configuration. See
     /// [`ConfigStore::wait_for_instances`](crate::ConfigStore::wait_for_instances).
     #[error(transparent)]
@@ -166,6 +179,7 @@ impl Error {
             Self::Replaced { .. } | Self::Stopped => Outcome::Unknown,
             Self::CacheTooLarge { .. }
             | Self::Conflict { .. }
+            | Self::CounterWentBack { .. }
             | Self::Rollout(_)
             | Self::Codec(_)
             | Self::InvalidArgument { .. }

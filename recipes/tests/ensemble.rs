@@ -19,7 +19,7 @@ use crate::common::{
 };
 
 /// Returns an ensemble, a client of its leader, and a client of a follower.
-async fn start_ensemble() -> (Ensemble, Client, Client) {
+pub(crate) async fn start_ensemble() -> (Ensemble, Client, Client) {
     let builder = Ensemble::builder(3).settings(|config| {
         config.core.session_timeout_max = LONG_SESSION_TIMEOUT;
         config.core.extended_types = true;

@@ -95,18 +95,22 @@ async fn a_retry_or_a_purge_of_all_takes_one_round_of_reads_for_each_batch() {
 }
 
 #[tokio::test]
-async fn a_publication_and_the_history_take_three_rounds() {
+async fn a_publication_takes_three_rounds_and_the_history_two() {
     use_test_runtime();
     let (_server, _zk, client) = start_direct_and_proxied().await;
     let store = ConfigStore::<u32>::new(&client.zk, "/c");
-    for value in 0..10 {
+    for value in 0..110 {
         store.publish(&value).await.unwrap();
     }
-    assert_eq!(count_rounds(&client, store.publish(&10)).await, (Ok(()), 3));
+    assert_eq!(
+        count_rounds(&client, store.publish(&110)).await,
+        (Ok(()), 3)
+    );
     let (history, rounds) = count_rounds(&client, store.history()).await;
     let values = history.unwrap().into_iter().map(|old| old.value.unwrap());
-    assert!(values.eq(0..=10));
-    assert_eq!(rounds, 3);
+    assert!(values.eq(11..=110));
+    assert_eq!(rounds, 2);
+    assert_eq!(count_rounds(&client, store.get()).await, (Ok(Some(110)), 1));
 }
 
 /// The servers refuse the first sync, but answer the reads that were sent behind it.

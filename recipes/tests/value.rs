@@ -228,3 +228,35 @@ async fn a_counter_reaches_its_limits_and_refuses_to_pass_them() {
         }
     }
 }
+
+/// The counter gets its earlier data back, as in a restore, or is deleted.
+#[tokio::test]
+async fn an_allocator_fails_instead_of_repeating_an_id() {
+    let (_server, zk) = crate::common::start_with_client().await;
+    for earlier in [None, Some(-50), Some(1000), Some(1003)] {
+        let path = format!("/{earlier:?}");
+        let counter = AtomicLong::new(&zk, &*path);
+        counter.set(&1000).await.unwrap();
+        let ids = IdAllocator::with_options(&zk, &*path, IdOptions::default().block(2));
+        for id in 1001..=1004 {
+            assert_eq!(ids.next().await, Ok(id));
+        }
+        match earlier {
+            Some(value) => counter.set(&value).await.unwrap(),
+            None => zk.delete_all(&*path).await.unwrap(),
+        }
+        for _ in 0..5 {
+            let next = ids.next().await;
+            assert!(
+                matches!(next, Err(Error::CounterWentBack { .. })),
+                "{next:?}"
+            );
+        }
+        assert_eq!(counter.get().await, Ok(Some(earlier.unwrap_or(0) + 2)));
+
+        counter.set(&5000).await.unwrap();
+        for id in 5001..=5004 {
+            assert_eq!(ids.next().await, Ok(id));
+        }
+    }
+}

@@ -6,9 +6,11 @@
 //! server, because the events of that time are lost.
 //!
 //! # Guarantees
-//! A cache contains the state of one server, which may be slightly behind the leader. A
-//! [`Snapshot`] contains each transaction completely or not at all. The exception is a cache whose
-//! znodes change without a break: some of its znodes may then be newer than others.
+//! The first load includes each write that was finished before the cache was created, unless the
+//! server is read-only. After that, the cache follows one server, which may be slightly behind.
+//!
+//! A [`Snapshot`] contains each transaction completely or not at all. The exception is a cache
+//! whose znodes change without a break: some of its znodes may then be newer than others.
 //! [`Snapshot::zxid`] is the transaction up to which the snapshot contains everything.
 //!
 //! A znode that was deleted and created again is reported as a deletion and a creation, even if
@@ -31,10 +33,11 @@
 //! read. `changed()` and `changes()` fail only when the cache ends. It ends only with its client,
 //! or with the session if it was started from a [`SessionRef`](zk_client::SessionRef).
 //!
-//! Servers send no events for a znode while the client may not read it. So a cache checks every 30
-//! seconds whether the ACL of its top znode has changed, and then reads everything again. If only a
-//! znode below was unreadable, the cache misses the changes of that time until the znode changes
-//! again or the client reconnects.
+//! Servers send no events for a znode while the client may not read it. `zk-server` reports each
+//! change of an ACL that hides or reveals a znode, and the cache then compares its copy with the
+//! server. Apache's server does not, so a cache also checks every 30 seconds whether the ACL of its
+//! top znode has changed. If only a znode below was unreadable there, the cache misses the changes
+//! of that time until the znode changes again or the client reconnects.
 //!
 //! # Cost
 //! A cache needs one watch, one read for each change, one request every 30 seconds for the check of

@@ -47,6 +47,7 @@ use crate::support::arguments::check_path;
 use crate::support::attempts::TaskBackoff;
 use crate::support::clock::now;
 use crate::support::environment::acl_poll_interval;
+use crate::support::stale_reads::sync_unless_read_only;
 
 /// Number of batches that are in flight at the same time. A batch holds the data of many znodes, so
 /// the depth of the client's pipeline would need too much memory.
@@ -86,8 +87,9 @@ pub(super) async fn update_cache(
     let policy = RetryPolicy::until_answered().max_connection_losses(CONNECTION_LOSSES_MAX);
     let zk = zk.with_retry(policy);
     let mut backoff = TaskBackoff::new(&zk, &spec.root);
+    let mut has_synced = false;
     loop {
-        let Err(error) = CacheUpdater::run(&zk, &spec, &states).await;
+        let Err(error) = CacheUpdater::run(&zk, &spec, &states, &mut has_synced).await;
         let status = if error.is_transient() || error.session_end().is_some() {
             CopyStatus::Loading
         } else {
@@ -180,9 +182,18 @@ impl<'a> CacheUpdater<'a> {
         zk: &'a Handle,
         spec: &'a CacheSpec,
         states: &'a watch::Sender<CopyState<Snapshot>>,
+        has_synced: &mut bool,
     ) -> Result<Infallible> {
         check_path(&spec.root)?;
-        let events = add_watch(zk, spec).await?;
+        // The first read must see all finished writes. The watch reports the later ones.
+        let sync = async {
+            if !*has_synced {
+                sync_unless_read_only(zk, &spec.root).await?;
+                *has_synced = true;
+            }
+            Ok(())
+        };
+        let (events, ()) = try_join(add_watch(zk, spec), sync).await?;
         let mut updater = Self {
             zk,
             spec,
@@ -609,7 +620,8 @@ async fn add_watch(zk: &Handle, spec: &CacheSpec) -> Result<CacheEvents> {
     let events = match spec.scope {
         CacheScope::Node => watch.data().await?.boxed(),
         CacheScope::NodeAndChildren { watched, .. } => {
-            let child = zk.watch(child_path(&spec.root, watched)).data();
+            // The child's own children count too, because its Stat shows their number.
+            let child = zk.watch(child_path(&spec.root, watched));
             let (root, child) = try_join(watch.data().into_future(), child.into_future()).await?;
             stream::select(root, child).boxed()
         }

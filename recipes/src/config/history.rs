@@ -17,38 +17,19 @@
 //! one. So a publisher that does not write the record can only prevent a fallback.
 
 use bytes::Bytes;
-use futures::future::try_join;
-use serde::{Deserialize, Serialize};
-use zk_client::{ErrorKind, Handle, Node, Stat};
+use futures::future::{try_join, try_join_all};
+use zk_client::ops::Pending;
+use zk_client::{Children, ErrorKind, Handle, Node, Stat};
 
-use super::HISTORY_NODE;
-use crate::error::{Result, is_applied};
+use crate::error::{Error, Result, is_applied};
 use crate::layout::child_path;
+use crate::layout::config::{
+    CONFIG_HISTORY, GapRecord, REVISION_PREFIX, is_config_history, is_config_revision,
+    parse_revision_name,
+};
 
-const REVISION_PREFIX: &str = "v-";
-
-/// Where the history last lacked a write. The default stands for a history without a gap.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct GapRecord {
-    /// How many writes of the value have no revision.
-    lacking_writes: i32,
-    /// Each value since this revision has a revision.
-    first_revision: i32,
-}
-
-impl GapRecord {
-    /// Reads the directory's data. Returns `None` for foreign data.
-    fn decode(data: &[u8]) -> Option<Self> {
-        match data {
-            [] => Some(Self::default()),
-            _ => serde_json::from_slice(data).ok(),
-        }
-    }
-
-    pub(super) fn encode(self) -> Vec<u8> {
-        serde_json::to_vec(&self).expect("two numbers are valid JSON")
-    }
-}
+/// The number of revisions that the history keeps.
+const REVISIONS_MAX: usize = 100;
 
 /// How many of a value's writes up to `version` have no revision, if the last of them has `number`.
 const fn count_lacking_writes(version: i32, number: i32) -> i32 {
@@ -64,6 +45,17 @@ const fn next_number(directory: &Stat) -> i32 {
 /// The number of the newest revision in the directory with this Stat.
 pub(super) fn newest_number(directory: &Stat) -> Option<i32> {
     (directory.num_children > 0).then(|| next_number(directory).wrapping_sub(1))
+}
+
+/// The sorted numbers of the revisions among these children.
+pub(super) fn parse_numbers(names: &[String]) -> Vec<i32> {
+    let mut numbers = Vec::from_iter(names.iter().filter_map(|name| parse_revision_name(name)));
+    numbers.sort_unstable();
+    numbers
+}
+
+fn revision_name(number: i32) -> String {
+    format!("{REVISION_PREFIX}{number:010}")
 }
 
 /// The revisions before the current value, beginning with the newest one.
@@ -83,7 +75,7 @@ pub(super) struct RevisionHistory<'a> {
 
 impl RevisionHistory<'_> {
     pub(super) fn directory(self) -> String {
-        child_path(self.path, HISTORY_NODE)
+        child_path(self.path, CONFIG_HISTORY)
     }
 
     /// The path with which a publisher creates the next revision.
@@ -92,28 +84,75 @@ impl RevisionHistory<'_> {
     }
 
     pub(super) fn revision_path(self, number: i32) -> String {
-        format!("{}{number:010}", self.revision_prefix())
+        child_path(&self.directory(), &revision_name(number))
+    }
+
+    pub(super) fn list_children(self) -> Pending<Option<Children>> {
+        self.zk.children(self.directory()).optional()
     }
 
     /// Returns the sorted numbers, or `None` if there is no history.
-    pub(super) async fn list(self) -> Result<Option<Vec<i32>>> {
-        let children = self.zk.children(self.directory()).optional().await?;
-        Ok(children.map(|children| self.parse_numbers(&children.names)))
+    async fn list(self) -> Result<Option<Vec<i32>>> {
+        let children = self.list_children().await?;
+        Ok(children.map(|children| parse_numbers(&children.names)))
     }
 
     /// Reads a revision. The revision of a large value is empty until a publisher fills it. This
     /// then returns the current value, if the transaction that created the revision also wrote it.
-    pub(super) async fn read(self, number: i32) -> zk_client::Result<Node> {
+    pub(super) async fn read(self, number: i32) -> Result<Node> {
         let mut node = self.zk.get(self.revision_path(number)).await?;
+        if !is_config_revision(&revision_name(number), &node.stat) {
+            return Err(self.foreign_revision_error(number));
+        }
         if node.data.is_empty() {
             let current = self.zk.get(self.path).await?;
             if current.stat.mzxid != node.stat.czxid {
                 // The next publisher has filled the revision meanwhile.
-                return self.zk.get(self.revision_path(number)).await;
+                return Ok(self.zk.get(self.revision_path(number)).await?);
             }
             node.data = current.data;
         }
         Ok(node)
+    }
+
+    /// Like [`read`](Self::read), but returns `None` if no revision has this number.
+    pub(super) async fn read_if_present(self, number: i32) -> Result<Option<Node>> {
+        match self.read(number).await {
+            Err(Error::ForeignZnode { .. }) => Ok(None),
+            Err(error) if error.kind() == Some(&ErrorKind::NoNode) => Ok(None),
+            node => node.map(Some),
+        }
+    }
+
+    /// Fails if a znode of somebody else has the name of the directory or of the next revision.
+    pub(super) fn check_appendable(self, directory: &Node, children: &Children) -> Result<()> {
+        if !is_config_history(&directory.data, &directory.stat, &children.names) {
+            return Err(Error::ForeignZnode {
+                path: self.directory(),
+                expected: "the history of a configuration",
+            });
+        }
+        let next = next_number(&children.stat);
+        if children.names.contains(&revision_name(next)) {
+            return Err(self.foreign_revision_error(next));
+        }
+        Ok(())
+    }
+
+    /// Returns the revisions that the next publication deletes. It begins with the newest ones, so
+    /// foreign znodes, which stay, cannot keep it from reaching a revision.
+    pub(super) async fn find_expired(self, numbers: &[i32]) -> Result<Vec<i32>> {
+        let older = numbers.iter().rev().skip(REVISIONS_MAX - 1);
+        let reads = older.take(REVISIONS_MAX).map(|&number| async move {
+            let is_revision = match self.zk.exists(self.revision_path(number)).await {
+                // A publisher that cannot copy the ACL makes its revisions private.
+                Err(error) if error.kind() == ErrorKind::NoAuth => true,
+                stat => stat?.is_some_and(|stat| is_config_revision(&revision_name(number), &stat)),
+            };
+            Ok::<_, Error>(is_revision.then_some(number))
+        });
+        let expired = try_join_all(Vec::from_iter(reads)).await?;
+        Ok(expired.into_iter().flatten().collect())
     }
 
     /// Lists the revisions before the value that has this Stat.
@@ -192,10 +231,9 @@ impl RevisionHistory<'_> {
 
     /// Returns `None` if the revision is missing, or if the client may not read it.
     pub(super) async fn read_if_readable(self, number: i32) -> Result<Option<Bytes>> {
-        match self.read(number).await {
-            Ok(revision) => Ok(Some(revision.data)),
-            Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NoAuth) => Ok(None),
-            Err(error) => Err(error.into()),
+        match self.read_if_present(number).await {
+            Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => Ok(None),
+            revision => Ok(revision?.map(|revision| revision.data)),
         }
     }
 
@@ -203,34 +241,36 @@ impl RevisionHistory<'_> {
         Ok(self.zk.get(self.directory()).optional().await?)
     }
 
-    /// Fills the newest revision if it is empty. Returns the numbers of all revisions.
-    pub(super) async fn complete(self) -> Result<Option<Vec<i32>>> {
-        let revisions = self.list().await?;
-        if let Some(&newest) = revisions.iter().flatten().next_back() {
-            match self.read(newest).await {
-                Ok(node) if node.stat.data_length == 0 => {
-                    let fill = self.zk.txn().set(self.revision_path(newest), node.data);
-                    is_applied(fill.commit_once_without_results().await)?;
-                }
-                Err(error) if !matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NoAuth) => {
-                    return Err(error.into());
-                }
-                _ => {}
-            }
+    /// Fills the newest revision if it is empty.
+    pub(super) async fn complete(self) -> Result<()> {
+        let numbers = self.list().await?.unwrap_or_default();
+        self.fill(numbers.last().copied()).await
+    }
+
+    /// Copies the current value into this revision, if the revision was created empty for it.
+    pub(super) async fn fill(self, number: Option<i32>) -> Result<()> {
+        let Some(number) = number else {
+            return Ok(());
+        };
+        let node = match self.read_if_present(number).await {
+            Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => None,
+            node => node?,
+        };
+        if let Some(node) = node
+            && node.stat.data_length == 0
+            && !node.data.is_empty()
+        {
+            let set = self.zk.set(self.revision_path(number), node.data);
+            let fill = self.zk.txn().op(set.version(node.stat.version));
+            is_applied(fill.commit_once_without_results().await)?;
         }
-        Ok(revisions)
+        Ok(())
     }
 
-    fn parse_numbers(self, names: &[String]) -> Vec<i32> {
-        let numbers = names.iter().filter_map(|name| self.parse_number(name));
-        let mut numbers: Vec<_> = numbers.collect();
-        numbers.sort_unstable();
-        numbers
-    }
-
-    /// Parses the name of a revision. Returns `None` for any other znode, such as `v-7`.
-    fn parse_number(self, name: &str) -> Option<i32> {
-        let number = name.strip_prefix(REVISION_PREFIX)?.parse().ok()?;
-        self.revision_path(number).ends_with(name).then_some(number)
+    fn foreign_revision_error(self, number: i32) -> Error {
+        Error::ForeignZnode {
+            path: self.revision_path(number),
+            expected: "a revision",
+        }
     }
 }

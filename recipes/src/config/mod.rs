@@ -15,10 +15,10 @@
 mod history;
 mod local_file;
 mod options;
+mod publication;
 pub(crate) mod report;
 mod revision_id;
 mod rollout;
-mod staged;
 mod store;
 mod store_options;
 mod subscriber;
@@ -33,12 +33,10 @@ pub use store_options::ConfigStoreOptions;
 pub use subscriber::{Config, ConfigValues};
 
 use crate::cache::znode_cache::CacheScope;
-
-const STAGED_NODE: &str = "staged";
-const HISTORY_NODE: &str = "history";
+use crate::layout::config::{CONFIG_HISTORY, CONFIG_STAGED};
 
 /// The znodes that a client follows. The history's directory gives it the number of the value.
 const CACHE_SCOPE: CacheScope = CacheScope::NodeAndChildren {
-    watched: STAGED_NODE,
-    unwatched: HISTORY_NODE,
+    watched: CONFIG_STAGED,
+    unwatched: CONFIG_HISTORY,
 };

@@ -21,19 +21,16 @@ use futures::TryStreamExt;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use zk_client::__private::{AclRule, READS_PER_REQUEST_MAX, pipeline};
-use zk_client::{ErrorKind, Handle, Result, RetryPolicy};
+use zk_client::{ErrorKind, Handle, Result, RetryPolicy, Stat};
 
-use super::{RevisionId, STAGED_NODE};
+use super::RevisionId;
 use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
-use crate::layout::{child_path, escape_name, unescape_name};
+use crate::layout::config::{
+    CONFIG_REPORTS, CONFIG_STAGED, is_config_report, is_config_report_node, parse_report_name,
+};
+use crate::layout::{child_path, escape_name};
 use crate::support::environment::{acl_poll_interval, rng};
 use crate::support::parents::ParentRule;
-
-/// The directory of the reports.
-pub const CONFIG_REPORTS: &str = "instances";
-
-/// A reader keeps no more of a report. The reason of a rejection has at most 500 characters.
-const REPORT_BYTES_MAX: usize = 8 << 10;
 
 /// Identifies the value that a [`Config`](crate::Config) uses. Its text is the number, `staged` or
 /// `unnumbered`.
@@ -96,13 +93,22 @@ pub(super) struct Report {
 }
 
 impl Report {
-    /// Returns `None` if the znode is no report. With unreadable data, the instance has seen
-    /// nothing, so a publisher waits for it.
-    pub(super) fn parse(node_name: &str, data: &[u8]) -> Option<Self> {
-        let data = data.get(..REPORT_BYTES_MAX).unwrap_or(data);
+    /// Returns `None` if the znode is no report.
+    pub(super) fn parse(node_name: &str, data: &[u8], stat: &Stat) -> Option<Self> {
+        if !is_config_report_node(node_name, data, stat) {
+            return None;
+        }
         Some(Self {
-            name: parse_instance_name(node_name)?,
+            name: parse_report_name(node_name)?,
             record: serde_json::from_slice(data).unwrap_or_default(),
+        })
+    }
+
+    /// A report that the client may not read. Its instance has seen nothing, so a publisher waits.
+    fn unreadable(node_name: &str) -> Option<Self> {
+        Some(Self {
+            name: parse_report_name(node_name)?,
+            record: ReportRecord::default(),
         })
     }
 
@@ -121,18 +127,6 @@ impl Report {
     }
 }
 
-/// Whether a znode with this name is a report.
-#[must_use]
-pub fn is_config_report(node_name: &str) -> bool {
-    parse_instance_name(node_name).is_some()
-}
-
-fn parse_instance_name(node_name: &str) -> Option<String> {
-    let (name, id) = node_name.rsplit_once('-')?;
-    let is_id = id.len() == 16 && id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    unescape_name(name).filter(|_| is_id)
-}
-
 /// The reports by the names of their znodes.
 pub(super) type Reports = BTreeMap<String, Report>;
 
@@ -142,9 +136,9 @@ pub(super) type Reports = BTreeMap<String, Report>;
 /// If a server refuses a request.
 pub async fn read_config_reports(zk: &Handle, path: &str) -> Result<Vec<InstanceReport>> {
     let reports = read_reports(zk, path).await?;
-    let staged = zk.exists(child_path(path, STAGED_NODE)).await?;
+    let staged = zk.get(child_path(path, CONFIG_STAGED)).optional().await?;
     let value = zk.exists(path).await?;
-    let current = RevisionId::from_stats(value.as_ref(), staged.as_ref());
+    let current = RevisionId::from_nodes(value.as_ref(), staged.as_ref());
     Ok(to_instance_reports(&reports, current))
 }
 
@@ -166,13 +160,13 @@ async fn read_batch(
     let paths = Vec::from_iter(names.iter().map(|name| child_path(directory, name)));
     let mut reports = Vec::new();
     for (name, reply) in names.iter().zip(zk.get_all(&paths).await) {
-        let data = match reply {
-            Ok((node, _)) => node.data,
-            Err(error) if error.kind() == ErrorKind::NoNode => continue,
-            Err(error) if error.kind() == ErrorKind::NoAuth => Bytes::new(),
+        let report = match reply {
+            Ok((node, _)) => Report::parse(name, &node.data, &node.stat),
+            Err(error) if error.kind() == ErrorKind::NoNode => None,
+            Err(error) if error.kind() == ErrorKind::NoAuth => Report::unreadable(name),
             Err(error) => return Err(error),
         };
-        reports.extend(Report::parse(name, &data).map(|report| (name.clone(), report)));
+        reports.extend(report.map(|report| (name.clone(), report)));
     }
     Ok(reports)
 }

@@ -8,12 +8,12 @@
 use std::fmt;
 use std::str::FromStr;
 
-use zk_client::Stat;
+use zk_client::{Node, Stat};
 
-use super::STAGED_NODE;
 use crate::cache::znode_cache::Snapshot;
 use crate::error::{Error, Result};
 use crate::layout::child_path;
+use crate::layout::config::{CONFIG_STAGED, is_staged_value};
 use crate::support::arguments::invalid_argument;
 
 /// Identifies the revision that an editor has read, for
@@ -33,10 +33,18 @@ impl RevisionId {
         Self(zxids.max().unwrap_or(0))
     }
 
+    /// Like [`from_stats`](Self::from_stats), for a znode that may be no staged value.
+    pub(super) fn from_nodes(value: Option<&Stat>, staged: Option<&Node>) -> Self {
+        let staged = staged.filter(|node| is_staged_value(&node.data, &node.stat));
+        Self::from_stats(value, staged.map(|node| &node.stat))
+    }
+
     /// The id of the configuration at `path` in a copy of its znodes.
     pub(super) fn from_snapshot(snapshot: &Snapshot, path: &str) -> Self {
-        let stat = |path: &str| snapshot.get(path).map(|node| node.stat());
-        Self::from_stats(stat(path), stat(&child_path(path, STAGED_NODE)))
+        let staged = snapshot.get(&child_path(path, CONFIG_STAGED));
+        let staged = staged.filter(|node| is_staged_value(node.data(), node.stat()));
+        let [value, staged] = [snapshot.get(path), staged].map(|node| node.map(|node| node.stat()));
+        Self::from_stats(value, staged)
     }
 }
 

@@ -8,20 +8,18 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use zk_client::__private::Escaped;
 use zk_client::{Decoder, Node};
 
-use super::report::{
-    CONFIG_REPORTS, Report, Reports, read_config_reports, read_reports, to_instance_reports,
-};
-use super::staged::StagedValue;
+use super::report::{Report, Reports, read_config_reports, read_reports, to_instance_reports};
 use super::store::OwnWrite;
 use super::{CACHE_SCOPE, ConfigStore, InstanceReport, RevisionId};
 use crate::cache::Change;
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Snapshot, ZnodeCache};
 use crate::error::{Error, Result};
 use crate::layout::child_path;
+use crate::layout::config::{CONFIG_REPORTS, StagedValue, is_staged_value};
 use crate::support::arguments::{DURATION_MAX, check_path};
 use crate::support::attempts::while_connected;
 use crate::support::clock::{from_unix_ms, now};
-use crate::support::stale_reads::sync_unless_read_only;
+use crate::support::stale_reads::{read_after_sync, sync_unless_read_only};
 
 /// An instance can report only after the path exists. So the first report of a new configuration
 /// does not show that all instances have reported, and they get this time to appear.
@@ -93,18 +91,19 @@ impl<T, C> ConfigStore<T, C> {
     /// Reads the staged value. Returns `None` if no rollout is under way.
     ///
     /// # Errors
-    /// [`Error::Codec`] if the staged znode has foreign data.
     /// [`Error::Client`] if a server refuses a request.
     pub async fn staged(&self) -> Result<Option<StagedRevision<T>>>
     where
         C: Decoder<T>,
     {
         check_path(&self.path)?;
-        sync_unless_read_only(&self.zk, &self.path).await?;
-        let Some(node) = self.zk.get(self.staged_path()).optional().await? else {
+        let read = || self.zk.get(self.staged_path()).optional();
+        let Some(node) = read_after_sync(&self.zk, &self.path, read).await? else {
             return Ok(None);
         };
-        let StagedValue { share, data } = StagedValue::decode(&node.data)?;
+        let Ok(StagedValue { share, data }) = StagedValue::from_node(&node.data, &node.stat) else {
+            return Ok(None);
+        };
         Ok(Some(StagedRevision {
             share,
             time: from_unix_ms(node.stat.mtime),
@@ -180,7 +179,8 @@ impl<T, C> ConfigStore<T, C> {
     async fn read_target(&self, own_write: Option<&OwnWrite>) -> Result<Target> {
         let read_value = || self.zk.get(&*self.path).optional();
         let read_staged = || self.zk.get(self.staged_path()).optional();
-        let (value, staged) = self.read_for_write(read_value, read_staged).await?;
+        let (value, staged, _) = self.read_for_write(read_value, read_staged).await?;
+        let staged = staged.filter(|node| is_staged_value(&node.data, &node.stat));
         let has_data = |node: &Option<Node>, data| node.as_ref().map(|node| &node.data) == data;
         let is_own = match own_write {
             None => true,
@@ -241,9 +241,10 @@ impl<T, C> ConfigStore<T, C> {
 fn apply_change(reports: &mut Reports, change: &Change) {
     match change {
         Change::Created(node) | Change::Changed { new: node, .. } => {
-            if let Some(report) = Report::parse(node.name(), node.data()) {
-                reports.insert(node.name().to_owned(), report);
-            }
+            match Report::parse(node.name(), node.data(), node.stat()) {
+                Some(report) => reports.insert(node.name().to_owned(), report),
+                None => reports.remove(node.name()),
+            };
         }
         Change::Deleted(node) => {
             reports.remove(node.name());

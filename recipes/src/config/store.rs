@@ -1,13 +1,4 @@
-//! Publishes configuration.
-//!
-//! Each call reads the znodes, and then commits one transaction that fails if they have changed. It
-//! retries after such a conflict. So the value, its revision and the end of a rollout change
-//! together, without a lock. The transaction applies exactly once, because a blindly retried write
-//! could replace the later value of another publisher.
-//!
-//! The version of the staged znode starts at zero in each rollout, so it cannot tell one rollout
-//! from the next. Therefore each transaction that ends a rollout also writes the value. A
-//! concurrent promotion checks the version of the value, so it fails if its rollout has ended.
+//! Publishes configuration. [`super::publication`] has the transactions.
 
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
@@ -15,30 +6,22 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use futures::StreamExt;
-use futures::future::try_join3;
 use tracing::warn;
-use zk_client::__private::{AclRule, has_same_readers, pipeline};
-use zk_client::ops::Pending;
-use zk_client::{AsHandle, Codec, CodecError, Decoder, ErrorKind, Handle, Json, Node, Stat, Txn};
+use zk_client::__private::{AclRule, CzxidFallback, pipeline};
+use zk_client::{AsHandle, Codec, CodecError, Decoder, ErrorKind, Handle, Json, Node};
 
-use super::history::{GapRecord, RevisionHistory};
-use super::staged::StagedValue;
+use super::history::{RevisionHistory, parse_numbers};
+use super::publication::PublicationBase;
 use super::store_options::ValueCheck;
-use super::{ConfigStoreOptions, RevisionId, STAGED_NODE};
-use crate::error::{Error, Result, is_applied};
+use super::{ConfigStoreOptions, RevisionId};
+use crate::error::{Error, Result};
 use crate::layout::child_path;
+use crate::layout::config::{CONFIG_STAGED, StagedValue};
 use crate::support::arguments::{check_path, check_share};
 use crate::support::attempts::RetryExt;
 use crate::support::clock::from_unix_ms;
 use crate::support::early_read::EarlyRead;
-use crate::support::stale_reads::sync_unless_read_only;
-
-/// The number of revisions that the history keeps.
-const REVISIONS_MAX: usize = 100;
-
-/// The longest value whose revision is written in the same transaction. For a longer value, the
-/// revision is created empty, and a second request fills it.
-const INLINE_REVISION_BYTES_MAX: usize = 16 << 10;
+use crate::support::stale_reads::{read_after_sync, send_sync};
 
 /// Publishes values of type `T` and keeps their history. A [`Config`](crate::Config) follows these
 /// values.
@@ -83,10 +66,14 @@ const INLINE_REVISION_BYTES_MAX: usize = 16 << 10;
 /// <path>/instances/<name>-<id>  the report of each instance that has `report_as`
 /// ```
 ///
+/// Your own znodes can have these names too. A store never changes or returns a znode whose kind or
+/// data does not fit this layout. With such a `staged`, it can publish, but [`stage`](Self::stage)
+/// fails. With such a `history`, it publishes without a revision, and logs a warning.
+///
 /// # Cost
 /// A publication takes three round trips, and up to five more if the new or the old value exceeds
 /// 16 KiB. It lists the history, which has at most 100 names. [`history`](Self::history) takes
-/// three round trips.
+/// two round trips. With Apache's server, `publish_if`, `promote` and `withdraw` take three more.
 #[derive(Debug)]
 pub struct ConfigStore<T, C = Json> {
     pub(super) zk: Handle,
@@ -182,7 +169,8 @@ impl<T, C> ConfigStore<T, C> {
     /// # Errors
     /// [`Error::Codec`] if the codec cannot encode the value, or the
     /// [check](ConfigStoreOptions::check) rejects it.
-    /// [`Error::Client`] if a server refuses a request.
+    /// [`Error::ForeignZnode`] if the znode is ephemeral or a part of another configuration, or if
+    /// the staged value has children. [`Error::Client`] if a server refuses a request.
     ///
     /// # Cancel safety
     /// If you drop the future, the value may have been published.
@@ -201,8 +189,11 @@ impl<T, C> ConfigStore<T, C> {
     /// The value keeps the published fields that `T` does not know.
     ///
     /// If another client stages a value during this call, both calls can succeed. The rollout then
-    /// counts as the later write, and continues. If the path is deleted and created again during
-    /// this call, the conflict can go unnoticed, because the servers compare only versions.
+    /// counts as the later write, and continues.
+    ///
+    /// A path that is deleted and created again is a conflict too. With Apache's server, the
+    /// publisher needs CREATE and DELETE to prove that. Without them, it can only notice afterwards
+    /// that it has replaced the new value, and fails with an [unknown outcome](Error::outcome).
     ///
     /// ```
     /// # use zk_recipes::*;
@@ -224,11 +215,13 @@ impl<T, C> ConfigStore<T, C> {
     where
         C: Codec<T>,
     {
+        self.check_not_part_of_other().await?;
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
             let read_value = || self.zk.get(&*self.path).optional();
-            let read_staged = || self.zk.exists(self.staged_path()).into_future();
-            let (current, staged) = self.read_for_write(read_value, read_staged).await?;
+            let read_staged = || self.zk.get(self.staged_path()).optional();
+            let (current, staged, history) = self.read_for_write(read_value, read_staged).await?;
+            let staged = self.find_rollout(staged)?;
             let stat = current.as_ref().map(|node| node.stat);
             if RevisionId::from_stats(stat.as_ref(), staged.as_ref()) != revision {
                 return Err(Error::Conflict {
@@ -241,7 +234,17 @@ impl<T, C> ConfigStore<T, C> {
                 None => self.codec.encode(value)?,
             };
             self.check_data(&data)?;
-            let is_published = self.try_replace(&data, stat, staged).await?;
+            let Some(value) = stat else {
+                self.zk.ensure(&*self.path).await?;
+                continue;
+            };
+            let base = PublicationBase {
+                value,
+                staged,
+                history,
+                fallback: CzxidFallback::Pin,
+            };
+            let is_published = self.try_publish(&data, base).await?;
             if is_published {
                 return Ok(());
             }
@@ -258,8 +261,8 @@ impl<T, C> ConfigStore<T, C> {
         C: Decoder<T>,
     {
         check_path(&self.path)?;
-        sync_unless_read_only(&self.zk, &self.path).await?;
-        self.decode_value(self.zk.get(&*self.path).optional().await?)
+        let read = || self.zk.get(&*self.path).optional();
+        self.decode_value(read_after_sync(&self.zk, &self.path, read).await?)
     }
 
     /// Like [`get`](Self::get), and also returns the revision for [`publish_if`](Self::publish_if).
@@ -271,13 +274,15 @@ impl<T, C> ConfigStore<T, C> {
         C: Decoder<T>,
     {
         check_path(&self.path)?;
-        sync_unless_read_only(&self.zk, &self.path).await?;
+        let sync = send_sync(&self.zk, &self.path);
         // Read the value last. In the other order, another client could publish and stage between
         // the reads, and this would return the old value with an id that is still current.
-        let staged = self.zk.exists(self.staged_path()).await?;
-        let node = self.zk.get(&*self.path).optional().await?;
-        let stat = node.as_ref().map(|node| &node.stat);
-        let revision = RevisionId::from_stats(stat, staged.as_ref());
+        let staged = EarlyRead::send(|| self.zk.get(self.staged_path()).optional());
+        let value = EarlyRead::send(|| self.zk.get(&*self.path).optional());
+        let (staged, zxid) = staged.finish_after(sync.await?).await?;
+        let (node, _) = value.finish_after(zxid).await?;
+        let revision =
+            RevisionId::from_nodes(node.as_ref().map(|node| &node.stat), staged.as_ref());
         Ok((self.decode_value(node)?, revision))
     }
 
@@ -291,25 +296,25 @@ impl<T, C> ConfigStore<T, C> {
         C: Decoder<T>,
     {
         check_path(&self.path)?;
-        sync_unless_read_only(&self.zk, &self.path).await?;
-        let numbers = self.revisions().list().await?.unwrap_or_default();
         let revisions = self.revisions();
-        let read = |number| async move { (number, revisions.read(number).await) };
+        let children = read_after_sync(&self.zk, &self.path, || revisions.list_children()).await?;
+        let numbers = children.map_or_else(Vec::new, |children| parse_numbers(&children.names));
+        let read = |number| async move { (number, revisions.read_if_present(number).await) };
         let mut reads = pipeline(numbers.into_iter().map(read));
         let mut history = Vec::new();
         while let Some((number, read)) = reads.next().await {
             match read {
-                Ok(node) => history.push(Revision {
+                Ok(Some(node)) => history.push(Revision {
                     number,
                     time: from_unix_ms(node.stat.ctime),
                     value: self.codec.decode(&node.data).map_err(Into::into),
                     data: node.data,
                 }),
-                Err(error) => match error.kind() {
-                    ErrorKind::NoNode => {}
-                    ErrorKind::NoAuth => warn!(path = self.path, %error, "leaving out a revision"),
-                    _ => return Err(error.into()),
-                },
+                Ok(None) => {}
+                Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {
+                    warn!(path = self.path, %error, "leaving out a revision");
+                }
+                Err(error) => return Err(error),
             }
         }
         Ok(history)
@@ -324,7 +329,8 @@ impl<T, C> ConfigStore<T, C> {
     where
         C: Decoder<T>,
     {
-        self.sync().await?;
+        check_path(&self.path)?;
+        self.zk.sync(&*self.path).await?;
         let data = self.revisions().read(number).await?.data;
         self.publish_data(&data).await
     }
@@ -337,8 +343,8 @@ impl<T, C> ConfigStore<T, C> {
     /// # Errors
     /// [`Error::InvalidArgument`] if the share is not between 0
     /// and 1. [`ErrorKind::NoAuth`] if the value would not reach all readers of the path, because
-    /// the client [cannot copy its ACL](Handle::with_acl_of). Otherwise as
-    /// [`publish`](Self::publish).
+    /// the client [cannot copy its ACL](Handle::with_acl_of). [`Error::ForeignZnode`] if
+    /// `<path>/staged` is no staged value. Otherwise as [`publish`](Self::publish).
     pub async fn stage(&self, value: &T, share: f64) -> Result<()>
     where
         C: Codec<T>,
@@ -347,6 +353,7 @@ impl<T, C> ConfigStore<T, C> {
         let data = self.codec.encode(value)?;
         self.check_data(&data)?;
         let data = StagedValue { share, data }.encode()?;
+        self.check_not_part_of_other().await?;
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
             let is_written = self.try_stage(&data).await?;
@@ -361,7 +368,7 @@ impl<T, C> ConfigStore<T, C> {
     /// client stages a value at the same time, that value is either published or stays staged.
     ///
     /// # Errors
-    /// [`ErrorKind::NoNode`] if no value is staged. Otherwise as [`publish`](Self::publish).
+    /// [`ErrorKind::NoNode`] if no value is staged. Otherwise as [`stage`](Self::stage).
     pub async fn promote(&self) -> Result<()>
     where
         C: Decoder<T>,
@@ -370,13 +377,18 @@ impl<T, C> ConfigStore<T, C> {
         loop {
             let read_value = || self.zk.get(&*self.path).into_future();
             let read_staged = || self.zk.get(self.staged_path()).into_future();
-            let (current, node) = self.read_for_write(read_value, read_staged).await?;
-            let staged = StagedValue::decode(&node.data)?;
+            let (current, node, history) = self.read_for_write(read_value, read_staged).await?;
+            let staged = StagedValue::from_node(&node.data, &node.stat);
+            let staged = staged.map_err(|_| self.foreign_staged_error())?;
             self.check_data(&staged.data)?;
 
-            let delete = self.zk.delete(self.staged_path());
-            let txn = self.zk.txn().op(delete.version(node.stat.version));
-            let is_published = self.try_publish(txn, &staged.data, &current.stat).await?;
+            let base = PublicationBase {
+                value: current.stat,
+                staged: Some(node.stat),
+                history,
+                fallback: CzxidFallback::Pin,
+            };
+            let is_published = self.try_publish(&staged.data, base).await?;
             if is_published {
                 return Ok(());
             }
@@ -387,18 +399,17 @@ impl<T, C> ConfigStore<T, C> {
     /// this is not an error.
     ///
     /// # Errors
+    /// [`Error::ForeignZnode`] if the staged value has children.
     /// [`Error::Client`] if a server refuses the request.
     pub async fn withdraw(&self) -> Result<()> {
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
-        while self.is_staged().await? {
-            let txn = self.prepare_withdrawal().await?;
-            let is_withdrawn = try_commit(txn).await?;
+        loop {
+            let is_withdrawn = self.try_withdraw().await?;
             if is_withdrawn {
-                break;
+                self.record_write(OwnWrite::Withdrawn);
+                return Ok(());
             }
         }
-        self.record_write(OwnWrite::Withdrawn);
-        Ok(())
     }
 
     pub(super) fn last_write(&self) -> Option<OwnWrite> {
@@ -406,7 +417,7 @@ impl<T, C> ConfigStore<T, C> {
         last_write.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    fn record_write(&self, write: OwnWrite) {
+    pub(super) fn record_write(&self, write: OwnWrite) {
         let last_write = self.last_write.lock();
         *last_write.unwrap_or_else(PoisonError::into_inner) = Some(write);
     }
@@ -441,194 +452,32 @@ impl<T, C> ConfigStore<T, C> {
         C: Decoder<T>,
     {
         self.check_data(data)?;
+        self.check_not_part_of_other().await?;
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
             let read_value = || self.zk.exists(&*self.path).into_future();
-            let read_staged = || self.zk.exists(self.staged_path()).into_future();
-            let (current, staged) = self.read_for_write(read_value, read_staged).await?;
-            let is_published = self.try_replace(data, current, staged).await?;
+            let read_staged = || self.zk.get(self.staged_path()).optional();
+            let (value, staged, history) = self.read_for_write(read_value, read_staged).await?;
+            let Some(value) = value else {
+                self.zk.ensure(&*self.path).await?;
+                continue;
+            };
+            let staged = self.find_rollout(staged)?;
+            // This write depends on no value, so it may replace one that was created meanwhile.
+            let base = PublicationBase {
+                value,
+                staged,
+                history,
+                fallback: CzxidFallback::None,
+            };
+            let is_published = self.try_publish(data, base).await?;
             if is_published {
                 return Ok(());
             }
         }
     }
 
-    /// Sends a sync and the two reads in one round trip. The value is read before the staged znode.
-    /// If the rollout ends after that, the version of the value changes, and the write fails.
-    pub(super) async fn read_for_write<V: Send + 'static, S: Send + 'static>(
-        &self,
-        read_value: impl Fn() -> Pending<V>,
-        read_staged: impl Fn() -> Pending<S>,
-    ) -> Result<(V, S)> {
-        check_path(&self.path)?;
-        let sync = self.zk.sync(&*self.path).into_future();
-        let value = EarlyRead::send(read_value);
-        let staged = EarlyRead::send(read_staged);
-        let ((), zxid) = sync.with_zxid().await?;
-        let (value, zxid) = value.finish_after(zxid).await?;
-        let (staged, _) = staged.finish_after(zxid).await?;
-        Ok((value, staged))
-    }
-
-    /// Replaces the value and ends the rollout, if their znodes still have these Stats. Returns
-    /// `false` if the caller must try again.
-    async fn try_replace(
-        &self,
-        data: &[u8],
-        current: Option<Stat>,
-        staged: Option<Stat>,
-    ) -> Result<bool> {
-        let Some(current) = current else {
-            self.zk.ensure(&*self.path).await?;
-            return Ok(false);
-        };
-        let mut txn = self.zk.txn();
-        if let Some(staged) = staged {
-            txn = txn.op(self.zk.delete(self.staged_path()).version(staged.version));
-        }
-        self.try_publish(txn, data, &current).await
-    }
-
-    /// Writes the staged znode for the readers of the value. Returns `false` after a conflict.
-    async fn try_stage(&self, data: &Bytes) -> Result<bool> {
-        self.sync().await?;
-        // Without this child, the servers could delete a container at the end of the rollout.
-        self.zk.ensure(self.revisions().directory()).await?;
-        let staged = self.zk.get_acl(self.staged_path()).into_future();
-        let mut txn = self.zk.txn();
-        if let Some((staged_acl, _)) = staged.optional().await? {
-            let (acl, _) = self.zk.get_acl(&*self.path).await?;
-            if has_same_readers(&staged_acl, &acl) {
-                match try_commit(txn.set(self.staged_path(), data)).await {
-                    Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {}
-                    is_written => return is_written,
-                }
-            }
-            // The staged znode has other readers than the value, or this client may not write it.
-            // So replace the znode, which begins a new rollout.
-            txn = self.prepare_withdrawal().await?;
-        }
-        let copy = self.zk.with_acl_of(&self.path).await?;
-        try_commit(txn.op(copy.create(self.staged_path(), data))).await
-    }
-
-    /// Returns the transaction that deletes the staged znode, and writes the same value again.
-    async fn prepare_withdrawal(&self) -> Result<Txn> {
-        let txn = self.zk.txn().delete(self.staged_path());
-        let Some(current) = self.zk.get(&*self.path).optional().await? else {
-            return Ok(txn);
-        };
-        // An empty revision is matched with its value by the zxid. Writing the value again changes
-        // that zxid, so fill the revision first.
-        if current.data.len() > INLINE_REVISION_BYTES_MAX
-            && let Err(error) = self.revisions().complete().await
-        {
-            warn!(path = self.path, %error, "the newest revision may stay empty");
-        }
-        let rewrite = self.zk.set(&*self.path, current.data);
-        Ok(txn.op(rewrite.version(current.stat.version)))
-    }
-
-    /// Commits `txn` together with the value, if its znode has not changed since `current`.
-    /// Returns `false` if the caller must try again.
-    async fn try_publish(&self, txn: Txn, data: &[u8], current: &Stat) -> Result<bool> {
-        let txn = txn.op(self.zk.set(&*self.path, data).version(current.version));
-        let with_revision = self.try_commit_with_revision(txn.clone(), data, current);
-        let is_published = match with_revision.await {
-            Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {
-                self.try_commit_without_revision(txn, &error).await?
-            }
-            result => result?,
-        };
-        if is_published {
-            self.record_write(OwnWrite::Published(Bytes::copy_from_slice(data)));
-        }
-        Ok(is_published)
-    }
-
-    async fn try_commit_without_revision(&self, txn: Txn, refusal: &Error) -> Result<bool> {
-        let is_published = try_commit(txn).await?;
-        if is_published {
-            warn!(
-                path = self.path,
-                error = %refusal,
-                "published without a revision; let the publisher create and delete in the history"
-            );
-        }
-        Ok(is_published)
-    }
-
-    async fn try_commit_with_revision(
-        &self,
-        mut txn: Txn,
-        data: &[u8],
-        current: &Stat,
-    ) -> Result<bool> {
-        let history = self.revisions();
-        let list = async {
-            // Only the revision of a large value can still be empty.
-            match current.data_length.unsigned_abs() as usize > INLINE_REVISION_BYTES_MAX {
-                true => history.complete().await,
-                false => history.list().await,
-            }
-        };
-        let derive_acl = async { Ok(self.zk.with_derived_acl().await?) };
-        let read = try_join3(list, history.read_directory(), derive_acl).await?;
-        let (Some(revisions), Some(directory), zk) = read else {
-            // This persistent child also keeps the servers from deleting a path that is a
-            // container.
-            self.zk.ensure(self.revisions().directory()).await?;
-            return Ok(false);
-        };
-
-        let newest = revisions.last().copied();
-        let gap = history.find_gap(current, &directory, newest).await?;
-
-        let is_inline = data.len() <= INLINE_REVISION_BYTES_MAX;
-        let prefix = self.revisions().revision_prefix();
-        let revision = zk.create(prefix, if is_inline { data } else { &[] });
-        let excess = revisions.len().saturating_sub(REVISIONS_MAX - 1);
-        for number in revisions.into_iter().take(excess.min(REVISIONS_MAX)) {
-            txn = txn.delete(self.revisions().revision_path(number));
-        }
-
-        let txn = txn.op(revision.sequential());
-        let is_published = self.try_commit_with_gap(txn, gap).await?;
-        if is_published && !is_inline {
-            let completed = self.revisions().complete().await;
-            if let Err(error) = completed {
-                warn!(path = self.path, %error, "the next publisher must fill the newest revision");
-            }
-        }
-        Ok(is_published)
-    }
-
-    /// Commits `txn`, and records the gap unless the publisher may not write the history's
-    /// directory. Readers then see that the record is outdated.
-    async fn try_commit_with_gap(&self, txn: Txn, gap: Option<GapRecord>) -> Result<bool> {
-        if let Some(gap) = gap {
-            let with_gap = txn.clone().set(self.revisions().directory(), gap.encode());
-            match try_commit(with_gap).await {
-                Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {}
-                is_published => return is_published,
-            }
-        }
-        try_commit(txn).await
-    }
-
-    async fn is_staged(&self) -> Result<bool> {
-        self.sync().await?;
-        Ok(self.zk.exists(self.staged_path()).await?.is_some())
-    }
-
-    /// Checks the path, and makes the next reads include all earlier writes.
-    async fn sync(&self) -> Result<()> {
-        check_path(&self.path)?;
-        self.zk.sync(&*self.path).await?;
-        Ok(())
-    }
-
-    fn revisions(&self) -> RevisionHistory<'_> {
+    pub(super) fn revisions(&self) -> RevisionHistory<'_> {
         RevisionHistory {
             zk: &self.zk,
             path: &self.path,
@@ -636,11 +485,6 @@ impl<T, C> ConfigStore<T, C> {
     }
 
     pub(super) fn staged_path(&self) -> String {
-        child_path(&self.path, STAGED_NODE)
+        child_path(&self.path, CONFIG_STAGED)
     }
-}
-
-/// Applies a transaction exactly once. Returns `false` if another client has written first.
-async fn try_commit(txn: Txn) -> Result<bool> {
-    is_applied(txn.commit_once_without_results().await)
 }

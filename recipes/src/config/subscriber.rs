@@ -42,6 +42,9 @@ use crate::support::stream::named_stream;
 /// In all these cases, [`is_stale`](Self::is_stale) is true. After a reconnect, it reads the newest
 /// value. Several quick changes can appear as one.
 ///
+/// The first read includes each write that was finished before the `Config` was created, unless the
+/// server is [read-only](zk_client::State::ConnectedReadOnly).
+///
 /// When a staged value is withdrawn, a `Config` returns to its last valid published value, or to
 /// `None` if it has never had one.
 ///

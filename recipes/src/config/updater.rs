@@ -20,18 +20,18 @@ use tokio::runtime::{self, RuntimeFlavor};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
-use zk_client::{CodecError, Decoder, ErrorKind, Handle, Stat};
+use zk_client::{CodecError, Decoder, Handle, Stat};
 
 use super::history::{RevisionHistory, newest_number};
 use super::report::{Rejection, ReportRecord, Reporter};
-use super::staged::StagedValue;
-use super::{ActiveRevision, CACHE_SCOPE, ConfigOptions, RevisionId, STAGED_NODE, local_file};
+use super::{ActiveRevision, CACHE_SCOPE, ConfigOptions, RevisionId, local_file};
 use crate::cache::CachedNode;
 use crate::cache::local_copy::{CopyState, CopyStatus};
 use crate::cache::znode_cache::{CacheOptions, Snapshot, ZnodeCache};
 use crate::error::{Error, Result};
 use crate::guard::lock_metrics::add_to_gauge;
 use crate::layout::child_path;
+use crate::layout::config::{CONFIG_STAGED, StagedValue};
 use crate::support::arguments::check_path;
 use crate::support::attempts::while_connected;
 use crate::support::clock::{from_unix_ms, wall_clock_now};
@@ -380,9 +380,8 @@ impl<T> ConfigUpdater<T> {
             if steps >= allowed_count && file_data.is_none() {
                 break;
             }
-            let node = match history.read(number).await {
-                Err(error) if error.kind() == ErrorKind::NoNode => break,
-                node => node?,
+            let Some(node) = history.read_if_present(number).await? else {
+                break;
             };
             let is_in_file = file_data == Some(&node.data);
             if is_in_file && has_passed_valid_revision {
@@ -462,12 +461,17 @@ impl<T> ConfigUpdater<T> {
 
     /// Returns the staged value if it applies to this client. Logs a warning if it is invalid.
     fn decode_staged(&self, snapshot: &Snapshot) -> Result<Option<ValidatedConfig<T>>> {
-        let path = child_path(&self.path, STAGED_NODE);
+        let path = child_path(&self.path, CONFIG_STAGED);
         let Some(node) = snapshot.get(&path) else {
             return Ok(None);
         };
-        let staged = StagedValue::decode(node.data())
-            .inspect_err(|error| warn!(path, %error, "ignoring an invalid rollout"))?;
+        let staged = match StagedValue::from_node(node.data(), node.stat()) {
+            Ok(staged) => staged,
+            Err(error) => {
+                warn!(path, %error, "ignoring a znode that is no staged value");
+                return Ok(None);
+            }
+        };
         if !self.is_in_rollout(node.stat().czxid.0, staged.share) {
             return Ok(None);
         }

@@ -53,7 +53,7 @@ impl<P: Serialize + DeserializeOwned> Registration<P> {
             parents: ParentRule::PERSISTENT,
             backoff: RetryPolicy::default(),
             is_member: true,
-            on_conflict: ConflictPolicy::Replace,
+            on_conflict: ConflictPolicy::ReplaceInstance,
         };
         Ok(Self {
             node: KeepAliveNode::start(spec, json, Ok(())),
@@ -107,7 +107,8 @@ impl<P> Registration<P> {
     ///
     /// # Errors
     /// The reason why the registration has [ended](Self::ended). [`Error::Client`] if a server has
-    /// rejected the last attempt, for example because of an ACL. The task then keeps trying.
+    /// rejected the last attempt, for example because of an ACL. [`Error::ForeignZnode`] if the
+    /// path has a znode that is no instance. The task keeps trying after these two.
     ///
     /// # Cancel safety
     /// Yes.

@@ -24,8 +24,10 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::task::coop::consume_budget;
 use tracing::warn;
-use zk_client::__private::{AclRule, LeafKind, decode_json, pipeline};
-use zk_client::{AsHandle, Codec, ErrorKind, Handle, Json};
+use zk_client::__private::{
+    AclRule, CzxidFallback, LeafKind, PIN_PREFIX, ReadNodes, decode_json, pipeline,
+};
+use zk_client::{AsHandle, Codec, ErrorKind, Handle, Json, Node};
 use zk_proto::path::parent_of;
 
 use super::{Provider, ProviderOptions, Registration, RoundRobin, Strategy};
@@ -33,12 +35,13 @@ use crate::cache::child_listing::PAGE_CHILDREN_MAX;
 use crate::error::{Result, is_applied};
 use crate::layout::json::patch_object;
 use crate::layout::{
-    ServiceInstance, ServiceType, child_path, decode_instance, encode_instance, is_reserved_name,
+    ServiceInstance, ServiceType, check_service_instance, child_path, decode_instance,
+    encode_instance, is_reserved_name,
 };
 use crate::support::arguments::{check_name, check_path};
 use crate::support::attempts::RetryExt;
 use crate::support::clock::{to_unix_ms, wall_clock_now};
-use crate::support::removal::delete_if_exists;
+use crate::support::removal::delete_unless_newer;
 use crate::support::stale_reads::sync_unless_read_only;
 
 /// The services below one path, in the format of Curator's service discovery and Spring Cloud
@@ -79,6 +82,9 @@ use crate::support::stale_reads::sync_unless_read_only;
 /// <base>/<service>        persistent; stays after its last instance has left
 /// <base>/<service>/<id>   an instance as JSON; ephemeral if registered, persistent if published
 /// ```
+///
+/// A registry never changes or returns a znode that is no instance. A write of its id fails with
+/// [`Error::ForeignZnode`](crate::Error::ForeignZnode).
 #[derive(Debug)]
 pub struct Registry<P = Value> {
     zk: Handle,
@@ -164,20 +170,26 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
         let _turn = zk.wait_for_write_turn(&path).await;
         loop {
             let txn = zk.txn();
-            let writes = match zk.exists(&path).await? {
+            let mut read_nodes = ReadNodes::new(&zk, CzxidFallback::None);
+            let old = read_own_node(&zk, &path).await?;
+            if let Some(old) = &old {
+                read_nodes = read_nodes.with(&path, &old.stat);
+            }
+            let writes = match old.map(|old| old.stat) {
                 None => {
                     let acl = zk.read_leaf_acl(parent_of(&path), LeafKind::Member).await?;
                     txn.op(zk.create(&path, &json).acl(&*acl))
                 }
                 Some(stat) if stat.ephemeral_owner != 0 => {
                     let derived = zk.with_acl_of(&path).await?;
-                    txn.delete(&path).op(derived.create(&path, &json))
+                    let delete = zk.delete(&path).version(stat.version);
+                    txn.op(delete).op(derived.create(&path, &json))
                 }
                 // Overwrite the znode instead of replacing it. A new znode would start at version
-                // zero, so it could accept a late `update` that is based on old data.
+                // zero, so it could accept the late write of a client that checks only versions.
                 Some(stat) => txn.op(zk.set(&path, &json).version(stat.version)),
             };
-            let is_written = is_applied(writes.commit_once_without_results().await)?;
+            let is_written = is_applied(read_nodes.commit_once(&writes).await)?;
             if is_written {
                 return Ok(());
             }
@@ -193,9 +205,11 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
     /// The instance's process keeps the change once it has seen it, also after an expired session.
     /// The change ends when that process calls [`Registration::set`], or restarts.
     ///
-    /// If another client writes first, this calls `change` again. If the instance's znode is
-    /// created again during this call, the changed old data can replace the new data. A
-    /// [`Registration`] then rewrites its data, but a [published](Self::publish) instance does not.
+    /// If another client writes first, or creates the instance again, this calls `change` again.
+    /// Apache's server compares only versions. So there, the call gives a published instance a
+    /// child for a moment, which needs CREATE and DELETE on it. If an instance without that child
+    /// is created again, the call can replace the new data, and then fails with an
+    /// [unknown outcome](crate::Error::outcome). A [`Registration`] restores its data.
     ///
     /// # Errors
     /// [`Error::Codec`](crate::Error::Codec) if the instance cannot be decoded or encoded.
@@ -214,7 +228,7 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
         let _turn = zk.wait_for_write_turn(&path).await;
         loop {
             zk.sync(&*path).await?;
-            let Some(node) = zk.get(&*path).optional().await? else {
+            let Some(node) = read_own_node(&zk, &path).await? else {
                 return Ok(false);
             };
 
@@ -231,7 +245,8 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
             }
 
             let set = zk.txn().op(zk.set(&path, &json).version(node.stat.version));
-            let is_written = is_applied(set.commit_once_without_results().await)?;
+            let read_nodes = ReadNodes::new(&zk, CzxidFallback::Pin).with(&path, &node.stat);
+            let is_written = is_applied(read_nodes.commit_once(&set).await)?;
             if is_written {
                 return Ok(true);
             }
@@ -243,10 +258,26 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
     /// Removes an instance. If it is not registered, this is not an error.
     ///
     /// # Errors
+    /// [`Error::ForeignZnode`](crate::Error::ForeignZnode) if the znode is no instance.
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
     pub async fn remove(&self, service: &str, id: &str) -> Result<()> {
         let path = self.instance_path(service, id)?;
-        delete_if_exists(&self.zk, &path).await
+        let zk = self.zk.retrying();
+        zk.sync(&*path).await?;
+        let Some(node) = read_own_node(&zk, &path).await? else {
+            return Ok(());
+        };
+        loop {
+            match delete_unless_newer(&zk, &path, node.stat.czxid).await {
+                Err(error) if error.kind() == Some(&ErrorKind::NotEmpty) => {
+                    let has_only_pins = delete_pins(&zk, &path).await?;
+                    if !has_only_pins {
+                        return Err(error);
+                    }
+                }
+                deleted => return deleted,
+            }
+        }
     }
 
     /// Reads the names of all services, including those whose last instance has left.
@@ -306,6 +337,29 @@ impl<P: DeserializeOwned + Send + Sync + 'static> Registry<P> {
     }
 }
 
+/// Reads the znode of an instance for a write. Fails if it is the znode of somebody else.
+async fn read_own_node(zk: &Handle, path: &str) -> Result<Option<Node>> {
+    let node = zk.get(path).optional().await?;
+    if let Some(node) = &node {
+        check_service_instance(path, &node.data)?;
+    }
+    Ok(node)
+}
+
+/// Deletes the [pins](CzxidFallback::Pin) of the updates that are under way, which then begin
+/// again. Returns `false`, and deletes nothing, if the instance has another child.
+async fn delete_pins(zk: &Handle, path: &str) -> Result<bool> {
+    let children = zk.children(path).optional().await?;
+    let names = children.map(|children| children.names).unwrap_or_default();
+    if !names.iter().all(|name| name.starts_with(PIN_PREFIX)) {
+        return Ok(false);
+    }
+    for name in names {
+        zk.delete(child_path(path, &name)).optional().await?;
+    }
+    Ok(true)
+}
+
 /// Encodes an instance that is registered at this moment.
 pub(super) fn encode_registration<P: Serialize + DeserializeOwned>(
     mut instance: ServiceInstance<P>,
@@ -326,7 +380,9 @@ pub(super) fn read_instance<P: DeserializeOwned>(
         warn!(path, "ignoring an instance whose decoder has panicked");
         return None;
     };
-    decoded
+    let instance = decoded.map_err(Into::into);
+    instance
+        .and_then(|instance| check_service_instance(path, json).map(|()| instance))
         .inspect_err(|error| warn!(path, %error, "ignoring an instance that cannot be read"))
         .ok()
 }

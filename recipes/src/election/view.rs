@@ -11,6 +11,7 @@ use crate::error::Result;
 use crate::layout::{ContenderQueue, child_path};
 use crate::lock::lock_queue::{Participant, sort_contenders};
 use crate::support::attempts::{RetryExt, TaskBackoff, wait_for_event};
+use crate::support::stale_reads::read_after_sync;
 use crate::support::stream::named_stream;
 
 /// Shows which client leads or holds a lock. The view creates no znode.
@@ -29,7 +30,7 @@ use crate::support::stream::named_stream;
 /// guide](crate::guide::elections#find-the-leader) has an example.
 ///
 /// # Guarantees
-/// The view shows what one server knows, so it can show a leader that has just lost its leadership.
+/// The view can show a leader that has just lost its leadership.
 /// After a crash and a restart, it can show your own id from the previous process. Only a guard
 /// proves that you lead.
 ///
@@ -62,14 +63,14 @@ impl LeaderView {
         }
     }
 
-    /// Returns the current leader, or `None`. The connected server answers from its own state,
-    /// which may be slightly old. This takes two requests, or three with many candidates.
+    /// Returns the current leader, or `None`. The result includes all finished writes, unless the
+    /// server is read-only. This takes two round trips, or three with many candidates.
     ///
     /// # Errors
     /// The errors of [`zk_client::Handle::children`] and [`zk_client::Handle::get`]. If the
     /// directory does not exist, the result is `None`.
     pub async fn get(&self) -> Result<Option<Participant>> {
-        let (leader, _watch) = self.read_leader().await?;
+        let (leader, _watch) = self.read_leader(true).await?;
         Ok(leader)
     }
 
@@ -91,12 +92,12 @@ impl LeaderView {
 
     /// Returns the leader, and a watch that ends when another client leads. The watch can also end
     /// earlier.
-    async fn read_leader(&self) -> Result<(Option<Participant>, OneShot)> {
+    async fn read_leader(&self, needs_sync: bool) -> Result<(Option<Participant>, OneShot)> {
         let zk = &self.zk;
         let directory = &self.directory;
         // The loop repeats if the directory changes between the requests.
         loop {
-            let Some(names) = self.list_first_candidates().await? else {
+            let Some(names) = self.list_first_candidates(needs_sync).await? else {
                 match zk.exists(directory).watched().await? {
                     (None, watch) => return Ok((None, watch)),
                     _ => continue,
@@ -119,10 +120,16 @@ impl LeaderView {
     }
 
     /// Returns names that include the first candidate, or `None` if the directory is missing.
-    async fn list_first_candidates(&self) -> Result<Option<Vec<String>>> {
+    async fn list_first_candidates(&self, needs_sync: bool) -> Result<Option<Vec<String>>> {
         let pages = || self.zk.child_pages(&*self.directory);
-        let oldest = pages().max_count(OLDEST_CHILDREN_MAX).first_page_names();
-        let mut page = oldest.optional().await?;
+        let list_oldest = || {
+            let oldest = pages().max_count(OLDEST_CHILDREN_MAX);
+            oldest.first_page_names().optional()
+        };
+        let mut page = match needs_sync {
+            true => read_after_sync(&self.zk, &self.directory, list_oldest).await?,
+            false => list_oldest().await?,
+        };
         // The oldest znodes need not include the first contender: a writer that has downgraded to a
         // reader has a new znode with its old sequence number. So list again, by number.
         if let Some(oldest) = page.as_ref().filter(|page| !page.is_complete)
@@ -162,7 +169,7 @@ impl LeaderWatch {
                 wait_for_event(change).await;
             }
 
-            let leader = match self.view.read_leader().await {
+            let leader = match self.view.read_leader(self.reported.is_none()).await {
                 Ok((leader, change)) => {
                     self.change = Some(change);
                     Ok(leader)

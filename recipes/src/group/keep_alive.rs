@@ -30,7 +30,7 @@ use zk_proto::path::parent_of;
 
 use crate::error::{Error, Result};
 use crate::guard::held_nodes::delete_owned_node;
-use crate::layout::is_same_registration;
+use crate::layout::{check_service_instance, is_same_registration};
 use crate::support::arguments::check_deletable_path;
 use crate::support::attempts::{RetryExt, TaskBackoff, wait_for_event};
 use crate::support::parents::ParentRule;
@@ -42,6 +42,8 @@ pub(crate) enum ConflictPolicy {
     /// Replace it. If another client then replaces this client's znode, this client gives up. So
     /// the newest client wins.
     Replace,
+    /// Like `Replace`, but only if the znode is an instance of a service.
+    ReplaceInstance,
     /// Wait until the znode is gone.
     Wait,
 }
@@ -375,6 +377,12 @@ impl KeepAliveTask {
             return Ok(());
         };
 
+        if self.spec.on_conflict == ConflictPolicy::ReplaceInstance
+            && let Some(node) = session.get(&path).optional().await?
+        {
+            check_service_instance(&path, &node.data)?;
+        }
+
         let owner = SessionId(stat.ephemeral_owner);
         let is_first = self.first_czxid.is_none();
         let is_own = self.own_sessions.contains(&owner) || (is_first && owner == session.id());
@@ -389,10 +397,10 @@ impl KeepAliveTask {
                 wait_for_event(watch).await;
                 return Ok(());
             }
-            ConflictPolicy::Replace if !is_first => return Err(Error::Replaced { path }),
+            _ if !is_first => return Err(Error::Replaced { path }),
             // Never delete a persistent znode with data: no owner would recreate it.
             _ if owner.0 == 0 && stat.data_length > 0 => return Err(error.into()),
-            ConflictPolicy::Replace => info!(path, %owner, "replacing another client's znode"),
+            _ => info!(path, %owner, "replacing another client's znode"),
         }
         delete_unless_newer(session, &path, stat.czxid).await
     }

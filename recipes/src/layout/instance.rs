@@ -9,10 +9,10 @@
 use std::fmt;
 
 use bytes::Bytes;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value, json};
-use zk_client::__private::decode_json;
+use zk_client::__private::{decode_json, skip_byte_order_mark};
 use zk_client::{Codec, CodecError, Decoder, Json};
 
 use super::json::{read_variant_or_default, set_fields};
@@ -245,6 +245,39 @@ impl<P> ServiceInstance<P> {
             payload: Some(payload),
         }
     }
+}
+
+/// Whether the znode at `path` is an instance: its data is an object with a name and an id, and
+/// with the name of its service or a time of registration. Its other fields can have any type.
+#[must_use]
+pub fn is_service_instance(path: &str, data: &[u8]) -> bool {
+    #[derive(Deserialize)]
+    struct InstanceHead {
+        name: String,
+        #[serde(rename = "id")]
+        _id: String,
+        #[serde(rename = "registrationTimeUTC")]
+        registration_time: Option<IgnoredAny>,
+    }
+
+    let service = path.rsplit('/').nth(1);
+    let is_object =
+        skip_byte_order_mark(data).is_ok_and(|json| json.trim_ascii_start().starts_with(b"{"));
+    is_object
+        && decode_json(data).is_ok_and(|head: InstanceHead| {
+            head.registration_time.is_some() || Some(&*head.name) == service
+        })
+}
+
+/// Fails unless the znode [is an instance](is_service_instance).
+pub(crate) fn check_service_instance(path: &str, data: &[u8]) -> crate::Result<()> {
+    if is_service_instance(path, data) {
+        return Ok(());
+    }
+    Err(crate::Error::ForeignZnode {
+        path: path.to_owned(),
+        expected: "an instance of a service",
+    })
 }
 
 /// Decodes the data of an instance's znode.

@@ -2,6 +2,7 @@
 //!
 //! This module contains only pure functions. Other modules decide which znodes to create and when.
 
+pub(crate) mod config;
 mod contender;
 mod instance;
 mod item;
@@ -15,8 +16,12 @@ pub(crate) use contender::LEASE_HOLDER;
 pub use contender::{
     Access, Contender, ContenderQueue, Family, Layout, LockKind, LockRecipe, Position,
 };
-pub use instance::{ServiceInstance, ServiceType, UriPart, UriSpec, format_instance};
-pub(crate) use instance::{decode_instance, encode_instance, is_same_registration};
+pub use instance::{
+    ServiceInstance, ServiceType, UriPart, UriSpec, format_instance, is_service_instance,
+};
+pub(crate) use instance::{
+    check_service_instance, decode_instance, encode_instance, is_same_registration,
+};
 pub use item::{ItemKey, QueueFormat, Rank};
 pub use job::{JOB_QUEUE_PAUSE, JobDirectory, parse_job_time};
 pub(crate) use job::{READY_JOB_PREFIX, parse_job_id_text, timed_job_name};

@@ -16,7 +16,7 @@ use crate::error::Result;
 use crate::support::arguments::invalid_argument;
 use crate::support::attempts::RetryExt;
 use crate::support::options::options;
-use crate::support::stale_reads::sync_unless_read_only;
+use crate::support::stale_reads::read_after_sync;
 
 /// A value that many clients change. Each change applies to the newest value, so no change is lost.
 /// Each change is applied exactly once, even if its reply is lost.
@@ -46,6 +46,10 @@ use crate::support::stale_reads::sync_unless_read_only;
 /// If the connection is lost, a change waits for the next one. If the session ends before the
 /// servers have answered a change, the error has an [unknown outcome](crate::Error::outcome).
 ///
+/// If another client deletes the znode and creates it again during a change, the change begins
+/// again with the new value. Apache's server compares only versions, so it accepts the write if the
+/// new znode has reached the same version. The change then fails with an unknown outcome.
+///
 /// If the servers are restored from a backup, the value goes back to that of the backup. A counter
 /// then returns numbers that it has returned before.
 ///
@@ -73,7 +77,7 @@ use crate::support::stale_reads::sync_unless_read_only;
 #[derive(Debug)]
 pub struct AtomicValue<T, C = Json> {
     zk: Handle,
-    path: String,
+    pub(super) path: String,
     value_node: ValueNode,
     codec: C,
     value: PhantomData<fn() -> T>,
@@ -147,8 +151,8 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
     /// [`Error::Codec`](crate::Error::Codec) if the data cannot be decoded as `T`.
     /// [`Error::Client`](crate::Error::Client) if a server refuses the request.
     pub async fn get(&self) -> Result<Option<T>> {
-        sync_unless_read_only(&self.zk, &self.path).await?;
-        let node = self.zk.get(&self.path).optional().await?;
+        let read = || self.zk.get(&self.path).optional();
+        let node = read_after_sync(&self.zk, &self.path, read).await?;
         self.decode(node_data(node.as_ref()))
     }
 

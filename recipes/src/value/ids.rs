@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use zk_client::AsHandle;
 
 use super::AtomicLong;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::support::arguments::invalid_argument;
 use crate::support::options::options;
 
@@ -45,15 +45,24 @@ options! {
 /// Without a connection, the allocator hands out the rest of its block, and then waits. When the
 /// last clone is dropped, nobody gets the rest of the block, so the ids have gaps.
 ///
-/// If the servers are restored from a backup, the counter goes back, and ids are allocated twice.
-/// Raise the counter above all ids that are in use before the services start. It is an
-/// [`AtomicLong`] at the same path.
+/// If the servers are restored from a backup, the counter goes back. A running allocator then fails
+/// instead of repeating its ids, but a new one cannot know which ids are in use. So raise the
+/// counter above all of them before the services start. It is an [`AtomicLong`] at the same path.
 #[derive(Debug, Clone)]
 pub struct IdAllocator {
     counter: AtomicLong,
     options: IdOptions,
-    /// The rest of the block. Callers wait for this lock while one of them reserves the next block.
-    reserved_ids: Arc<Mutex<Range<i64>>>,
+    /// Callers wait for this lock while one of them reserves the next block.
+    state: Arc<Mutex<AllocatorState>>,
+}
+
+#[derive(Debug, Default)]
+struct AllocatorState {
+    /// The rest of the block.
+    reserved_ids: Range<i64>,
+    /// The highest value to which this allocator has raised the counter.
+    highest_id: Option<i64>,
+    has_counter_gone_back: bool,
 }
 
 impl IdAllocator {
@@ -69,14 +78,16 @@ impl IdAllocator {
         Self {
             counter: AtomicLong::new(zk.as_handle(), path),
             options,
-            reserved_ids: Arc::default(),
+            state: Arc::default(),
         }
     }
 
     /// Returns an id that no other caller gets.
     ///
     /// # Errors
-    /// As [`AtomicValue::update`](crate::AtomicValue::update).
+    /// [`Error::CounterWentBack`] if the counter is below an id that this allocator has reserved.
+    /// Later calls fail too, until somebody has raised the counter.
+    /// Otherwise as [`AtomicValue::update`](crate::AtomicValue::update).
     ///
     /// # Cancel safety
     /// If you drop the future, ids may be lost, but no id is allocated twice.
@@ -84,12 +95,38 @@ impl IdAllocator {
         if self.options.block == 0 {
             return Err(invalid_argument("block", 0, "at least one id"));
         }
-        let mut reserved_ids = self.reserved_ids.lock().await;
+        let mut state = self.state.lock().await;
         loop {
-            if let Some(id) = reserved_ids.next() {
+            if let Some(id) = state.reserved_ids.next() {
                 return Ok(id);
             }
-            *reserved_ids = self.counter.reserve(self.options.block).await?;
+            self.reserve_block(&mut state).await?;
         }
+    }
+
+    async fn reserve_block(&self, state: &mut AllocatorState) -> Result<()> {
+        // Only read a counter that has gone back. Otherwise the caller's retries would raise it
+        // just past this allocator's ids, and into those of another one.
+        if let Some(highest_id) = state.highest_id.filter(|_| state.has_counter_gone_back) {
+            let counter = self.counter.get().await?.unwrap_or(0);
+            if counter <= highest_id {
+                return Err(self.went_back_error(highest_id));
+            }
+        }
+
+        let block = self.counter.reserve(self.options.block).await?;
+        let highest_id = state.highest_id.unwrap_or(i64::MIN).max(block.end - 1);
+        state.has_counter_gone_back = Some(block.start) <= state.highest_id;
+        state.highest_id = Some(highest_id);
+        if state.has_counter_gone_back {
+            return Err(self.went_back_error(highest_id));
+        }
+        state.reserved_ids = block;
+        Ok(())
+    }
+
+    fn went_back_error(&self, highest_id: i64) -> Error {
+        let path = self.counter.path.clone();
+        Error::CounterWentBack { path, highest_id }
     }
 }
