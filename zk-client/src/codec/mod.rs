@@ -2,7 +2,6 @@
 
 pub(crate) mod json_encoder;
 pub(crate) mod json_error;
-mod json_tree;
 mod json_update;
 
 use std::error::Error;
@@ -16,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::escape::Escaped;
 use json_encoder::encode_json;
 use json_error::describe_json_error;
-use json_update::keep_remainders;
+use json_update::keep_unknown_parts;
 
 /// Text or bytes that can be the data of a znode. Owned values are moved, and borrowed ones copied.
 ///
@@ -183,12 +182,37 @@ pub trait Codec<T>: Decoder<T> {
 /// # Updates
 /// [`encode_update`](Codec::encode_update) keeps the fields that the type ignores, at any depth. So
 /// an old version of a program deletes nothing that a newer version has added. An unchanged number
-/// keeps its digits, even if the type rounds it. An unknown field goes only with the object that
-/// contains it.
+/// keeps its digits, even if the type rounds it. A field that the type reads and does not write is
+/// deleted.
 ///
-/// In an array, unknown fields follow an element that is moved, or that is changed in its place.
-/// The update fails if it is unclear to which element they belong: an element was both moved and
-/// changed, several values of it have changed and none is left, or a set has reordered the array.
+/// An unknown field stays with the value that had it, or the update fails. The name of a field and
+/// the key of a map identify a value, so you can change the value under a name. An element of an
+/// array has no name, and only its whole value identifies it. For a value with unknown fields:
+///
+/// | The update | Its unknown fields |
+/// |---|---|
+/// | changes its fields, or assigns a value to its name | stay |
+/// | moves it within its array, unchanged | follow it |
+/// | removes it | are removed |
+/// | changes it, and it is in an array | error |
+/// | removes it, and adds an element to its array or a value of its type anywhere | error |
+/// | removes, adds or reorders elements that the type cannot tell from it | error |
+/// | gives it another variant of an enum that is not externally tagged | error |
+///
+/// An untagged enum that is flattened, or that is the whole value, counts as one struct. An update
+/// also fails if the type rewrites a value so that the place of its unknown fields is unclear.
+///
+/// None of this applies to a type that carries the unknown fields itself. So give such a field to
+/// the elements of arrays, to the variants of enums, and to values that you move or swap:
+///
+/// ```
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct User {
+///     name: String,
+///     #[serde(flatten)]
+///     unknown_fields: serde_json::Map<String, serde_json::Value>,
+/// }
+/// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Json;
 
@@ -199,7 +223,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
 
     fn encode_update(&self, stored: &[u8], value: &T) -> Result<Bytes, CodecError> {
         let json = encode_decodable_json(value)?;
-        Ok(keep_remainders::<T>(skip_byte_order_mark(stored)?, &json)?.into())
+        Ok(keep_unknown_parts(skip_byte_order_mark(stored)?, value, json)?.into())
     }
 }
 
