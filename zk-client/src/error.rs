@@ -20,7 +20,8 @@ pub type Result<T, E = Error> = std::result::Result<T, E>;
 pub enum Outcome {
     /// The servers have not applied it and never will. You can safely retry it.
     NotApplied,
-    /// The servers may have applied it, or may still do so. Check before you retry it.
+    /// The servers may have applied it, or may still do so. Check before you retry it. An operation
+    /// of several writes also has this outcome if a part is applied, and its error names that part.
     Unknown,
 }
 
@@ -230,6 +231,8 @@ struct ErrorDetails {
     request_bytes: usize,
     /// A remedy, which the message shows at its end.
     hint: Option<&'static str>,
+    /// The part of an operation of several writes that is certainly applied, as a sentence.
+    applied_part: Option<String>,
 }
 
 impl Error {
@@ -249,6 +252,7 @@ impl Error {
             zxid: Zxid::ZERO,
             request_bytes: 0,
             hint: lacks_persistent_watches.then_some(OPTIMIZED_WATCHES_HINT),
+            applied_part: None,
         }))
     }
 
@@ -414,6 +418,20 @@ impl Error {
         self
     }
 
+    /// Records what an operation of several writes has done before it failed. The outcome becomes
+    /// unknown, because the caller must check what remains.
+    #[must_use]
+    pub fn with_applied_part(mut self, sentence: impl Into<String>) -> Self {
+        self.0.applied_part = Some(sentence.into());
+        self.with_outcome(Outcome::Unknown)
+    }
+
+    /// See [`with_applied_part`](Self::with_applied_part).
+    #[must_use]
+    pub fn applied_part(&self) -> Option<&str> {
+        self.0.applied_part.as_deref()
+    }
+
     /// Adds advice to the message.
     #[must_use]
     pub fn with_hint(mut self, hint: &'static str) -> Self {
@@ -447,7 +465,9 @@ impl fmt::Display for Error {
         if let Some(index) = self.0.txn_index {
             write!(f, " (operation {index} of the transaction)")?;
         }
-        if self.0.outcome == Outcome::Unknown {
+        if let Some(part) = &self.0.applied_part {
+            write!(f, "; {part}")?;
+        } else if self.0.outcome == Outcome::Unknown {
             f.write_str(" (outcome unknown)")?;
         }
         if let Some(hint) = self.0.hint {
@@ -465,6 +485,7 @@ impl fmt::Debug for Error {
             .field("kind", &self.0.kind)
             .field("hint", &self.0.hint)
             .field("outcome", &self.0.outcome)
+            .field("applied_part", &self.0.applied_part)
             .field("txn_index", &self.0.txn_index)
             .field("session", &self.0.session)
             .field("server", &self.0.server)

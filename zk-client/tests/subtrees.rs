@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures::{FutureExt, TryStreamExt};
 use zk_client::ops::Walk;
 use zk_client::{
-    Acl, Client, ClientConfig, ErrorKind, Handle, Id, OpCode, Perms, RetryPolicy, Txn,
+    Acl, Client, ClientConfig, ErrorKind, Handle, Id, OpCode, Outcome, Perms, RetryPolicy, Txn,
 };
 use zk_proto::ErrorCode;
 use zk_testkit::{FaultProxy, TestServer};
@@ -190,4 +190,67 @@ async fn a_refused_deletion_names_the_znode() {
     let error = zk.delete_all("/t").await.unwrap_err();
     assert_eq!(error.kind(), &ErrorKind::NoAuth);
     assert_eq!(error.path(), Some("/t/1/0"));
+}
+
+/// Each directory in turn forbids the deletion of its children.
+#[tokio::test]
+async fn the_error_of_a_deletion_counts_the_znodes_that_are_gone() {
+    for (fan_outs, protected) in [
+        (&[3, 400][..], "/t"),
+        (&[3, 400], "/t/0"),
+        (&[3, 400], "/t/1"),
+        (&[3, 400], "/t/2"),
+        (&[3], "/t"),
+    ] {
+        let server = TestServer::start().await.unwrap();
+        let count_before = create_tree(&server, fan_outs).await.len();
+        let (zk, _proxy) = connect(&server, |_| ()).await;
+        let read_only = Acl::new(Perms::READ, Id::anyone());
+        zk.set_acl(protected, [read_only]).await.unwrap();
+        let error = zk.delete_all("/t").await.unwrap_err();
+        assert_eq!(error.kind(), &ErrorKind::NoAuth);
+        let gone = count_before - collect_paths(zk.walk("/t")).await.len();
+        let text = error.to_string();
+        assert_eq!(error.outcome() == Outcome::NotApplied, gone == 0, "{text}");
+        let part = format!("partly deleted: {gone} of its znodes are gone");
+        assert_eq!(text.contains(&part), gone > 0, "{gone}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn a_deletion_that_fails_after_a_lost_reply_has_an_unknown_outcome() {
+    let server = TestServer::start().await.unwrap();
+    create_tree(&server, &[3]).await;
+    let (zk, proxy) = connect(&server, |_| ()).await;
+    let _lost = proxy.drop_reply(OpCode::MULTI);
+    let _refusal = proxy.inject_error(OpCode::DELETE, ErrorCode::NO_AUTH);
+    let retrying = zk.with_retry(RetryPolicy::until_answered());
+    let error = retrying.delete_all("/t").await.unwrap_err();
+    assert_eq!(error.kind(), &ErrorKind::NoAuth);
+    assert_eq!(error.outcome(), Outcome::Unknown);
+}
+
+#[tokio::test]
+async fn a_top_that_no_client_can_delete_is_refused_before_any_deletion() {
+    let server = TestServer::start().await.unwrap();
+    create_tree(&server, &[3]).await;
+    let (zk, _proxy) = connect(&server, |_| ()).await;
+    zk.create("/zookeeper/quota/t", "").await.unwrap();
+    let before = collect_paths(zk.walk("/")).await;
+    let system = zk.chroot("/zookeeper").unwrap();
+    for (zk, top) in [
+        (&zk, "/"),
+        (&zk, "/zookeeper"),
+        (&system, "/"),
+        (&system, "/quota"),
+    ] {
+        let error = zk.delete_all(top).await.unwrap_err();
+        assert!(matches!(error.kind(), ErrorKind::BadArguments(_)));
+        assert_eq!(error.outcome(), Outcome::NotApplied);
+    }
+    assert_eq!(collect_paths(zk.walk("/")).await, before);
+
+    zk.chroot("/t").unwrap().delete_all("/").await.unwrap();
+    system.delete_all("/quota/t").await.unwrap();
+    assert_eq!(collect_paths(zk.walk("/")).await.len(), before.len() - 5);
 }

@@ -24,6 +24,7 @@ pub(crate) mod pipeline;
 mod read;
 pub(crate) mod read_nodes;
 pub(crate) mod retry;
+mod subtree_deletion;
 mod take;
 pub(crate) mod tree;
 pub(crate) mod txn;

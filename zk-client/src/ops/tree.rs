@@ -1,33 +1,17 @@
 //! Operations on a znode with its parents, or with everything below it.
 
-use std::iter::zip;
-
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt};
 use zk_proto::{ExtendedOp, MultiOp, OpCode, Request, Stat};
 
 use super::create::Parents;
 use super::parents::is_present;
 use super::pending::OverloadPolicy;
-use super::pipeline::pipeline;
 use super::read::send_path_request;
+use super::subtree_deletion::delete_subtree;
 use super::txn::{Txn, TxnResult, is_extension_refused, mismatched_results_error};
-use super::write::Delete;
 use crate::codec::IntoData;
-use crate::error::{Error, ErrorKind, Outcome, Result};
+use crate::error::{ErrorKind, Outcome, Result};
 use crate::handle::Handle;
-
-/// How often the client deletes a subtree again because other clients have added znodes.
-const DELETE_ATTEMPTS_MAX: u32 = 8;
-
-/// The most deletes in one transaction.
-const BATCH_DELETES_MAX: usize = 1000;
-
-/// The length of a delete in a transaction, without its path.
-const DELETE_OVERHEAD_BYTES: usize = 17;
-
-/// The most unanswered transactions of one deletion. The client's other requests wait behind them.
-const BATCHES_IN_FLIGHT_MAX: usize = 8;
 
 impl Handle {
     /// Creates a persistent znode without data, and its parents, if they do not exist.
@@ -113,106 +97,13 @@ impl Handle {
     ///
     /// # Errors
     /// As [`delete`](Self::delete), but never [`ErrorKind::NoNode`]. [`ErrorKind::NotEmpty`] if
-    /// other clients keep adding znodes.
+    /// other clients keep adding znodes. [`ErrorKind::BadArguments`] for the root of the whole tree
+    /// and the servers' own znodes, before anything is deleted.
+    ///
+    /// The outcome is [`Outcome::NotApplied`] only if no znode was deleted. Otherwise the message
+    /// says how many are gone.
     pub async fn delete_all(&self, path: impl Into<String>) -> Result<()> {
-        let top = path.into();
-        match self.delete_all_atomically(&top).await {
-            Err(error)
-                if matches!(error.kind(), ErrorKind::Unimplemented | ErrorKind::NotEmpty) =>
-            {
-                self.delete_in_batches(top).await
-            }
-            result => result,
-        }
-    }
-
-    /// Lists the subtree and deletes it, until no other client has added a znode in between.
-    async fn delete_in_batches(&self, top: String) -> Result<()> {
-        let mut attempts = 0;
-        loop {
-            let paths = self.walk(&top).map_ok(|visited| visited.path);
-            let mut paths: Vec<_> = match paths.try_collect().await {
-                Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
-                paths => paths?,
-            };
-            // Children come before their parents. The servers apply the requests in this order.
-            paths.reverse();
-            attempts += 1;
-            match self.delete_paths(&paths).await? {
-                None => return Ok(()),
-                Some(error) if attempts == DELETE_ATTEMPTS_MAX => {
-                    return Err(error.for_outer_operation(OpCode::DELETE, top, Outcome::Unknown));
-                }
-                Some(_) => {}
-            }
-        }
-    }
-
-    /// Deletes these znodes in order. It continues after a znode that has other children, and
-    /// returns the last such error.
-    async fn delete_paths(&self, paths: &[String]) -> Result<Option<Error>> {
-        let mut not_empty = None;
-        for batches in self.split_into_batches(paths).chunks(BATCHES_IN_FLIGHT_MAX) {
-            for batch in self.commit_batches(batches).await? {
-                not_empty = self.delete_one_by_one(batch).await?.or(not_empty);
-            }
-        }
-        Ok(not_empty)
-    }
-
-    /// Splits paths into the parts that one transaction deletes.
-    fn split_into_batches<'a>(&self, mut paths: &'a [String]) -> Vec<&'a [String]> {
-        // The servers need more bytes for a transaction than the client for its request.
-        let bytes_max = self.shared_state().max_request_bytes / 2;
-        let mut batches = Vec::new();
-        while !paths.is_empty() {
-            let mut bytes = 0;
-            let fitting = paths.iter().take(BATCH_DELETES_MAX).take_while(|path| {
-                bytes += DELETE_OVERHEAD_BYTES + self.root().len() + path.len();
-                bytes <= bytes_max
-            });
-            let (batch, rest) = paths.split_at(fitting.count().max(1));
-            batches.push(batch);
-            paths = rest;
-        }
-        batches
-    }
-
-    /// Sends one transaction for each batch. Returns the batches whose znodes may remain.
-    async fn commit_batches<'a>(&self, batches: &[&'a [String]]) -> Result<Vec<&'a [String]>> {
-        let mut commits = Vec::new();
-        for batch in batches {
-            let txn = batch.iter().fold(self.txn(), Txn::delete);
-            commits.push(async move { txn.await.map(drop) });
-        }
-        let results: Vec<_> = pipeline(commits).collect().await;
-        let mut remaining = Vec::new();
-        for (batch, result) in zip(batches, results) {
-            match result {
-                Ok(()) => {}
-                Err(error) if error.outcome() == Outcome::Unknown && !self.is_retry_enabled() => {
-                    return Err(error);
-                }
-                Err(_) => remaining.push(*batch),
-            }
-        }
-        Ok(remaining)
-    }
-
-    /// Like [`delete_paths`](Self::delete_paths), with one request for each znode. So a znode that
-    /// is already deleted stops no other one, and an error is that of a `delete`.
-    async fn delete_one_by_one(&self, paths: &[String]) -> Result<Option<Error>> {
-        let deletes: Vec<_> = paths.iter().map(|path| self.delete(path)).collect();
-        let mut results = pipeline(deletes.into_iter().map(Delete::optional));
-        let mut not_empty = None;
-        while let Some(result) = results.next().await {
-            match result {
-                Ok(_) => {}
-                Err(error) if error.kind() == ErrorKind::NotEmpty => not_empty = Some(error),
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(not_empty)
+        delete_subtree(self, path.into()).await
     }
 }
 
