@@ -111,5 +111,6 @@ pub fn choose_extended_read(bits: u32, path: String, name: &str, zxid: Zxid) -> 
         includes_parents: has(6),
         up_to: has(7).then(|| name.into()),
         filter: has(8).then_some(filter),
+        has_owner: false,
     }))
 }

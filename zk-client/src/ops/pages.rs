@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use zk_proto::path::join;
 use zk_proto::{
-    ChildEntry, OpCode, PageCursor, PageFilter, PageRequest, Request, Response, Stat, Zxid,
+    ChildEntry, EphemeralOwner, OpCode, PageCursor, PageFilter, PageRequest, Request, Response,
+    Stat, Zxid,
 };
 
 use super::pending::{ConvertResponseFn, OverloadPolicy, Pending};
@@ -44,6 +45,8 @@ pub struct ChildPages {
     listed: Option<ListedChildren>,
     /// The czxid and the name of the last child that the caller needs.
     last: Option<(Zxid, String)>,
+    /// The owner of the parent, if the last page had it.
+    owner: Option<EphemeralOwner>,
     is_done: bool,
 }
 
@@ -128,21 +131,23 @@ impl ChildPages {
     /// to [`Handle::children`], they have no limit, and need not show one state of the tree.
     pub fn names(mut self) -> Pending<Children> {
         let first = self.request_page();
-        Pending::from_future(async move {
-            let mut page = self.receive_page(first).await?;
-            let mut names = Vec::new();
-            loop {
-                names.extend(page.children.drain(..).map(|child| child.name));
-                let Some(next) = self.try_next().await? else {
-                    break;
-                };
-                page = next;
-            }
-            names.sort_unstable();
-            names.dedup();
-            let stat = page.stat;
-            Ok((Children { names, stat }, page.zxid))
-        })
+        Pending::from_future(async move { self.collect_names(first).await })
+    }
+
+    async fn collect_names(&mut self, first: Pending<Response>) -> Result<(Children, Zxid)> {
+        let mut page = self.receive_page(first).await?;
+        let mut names = Vec::new();
+        loop {
+            names.extend(page.children.drain(..).map(|child| child.name));
+            let Some(next) = self.try_next().await? else {
+                break;
+            };
+            page = next;
+        }
+        names.sort_unstable();
+        names.dedup();
+        let stat = page.stat;
+        Ok((Children { names, stat }, page.zxid))
     }
 
     fn request_page(&self) -> Pending<Response> {
@@ -159,6 +164,7 @@ impl ChildPages {
                     (Some(_), None) => false,
                 };
                 self.request.after = page.next;
+                self.owner = page.owner;
                 Ok(ChildPage {
                     children: page.children.into_iter().map(Child::from_entry).collect(),
                     stat: page.stat,
@@ -246,6 +252,17 @@ impl ChildPages {
             except: except.to_owned(),
         });
         self
+    }
+
+    /// Like [`names`](Self::names), and also returns the owner of the parent, which shows a
+    /// container and a TTL. Apache's server and releases before 0.3.0 report no owner.
+    pub fn names_and_owner(mut self) -> Pending<(Children, Option<EphemeralOwner>)> {
+        self.request.has_owner = true;
+        let first = self.request_page();
+        Pending::from_future(async move {
+            let (children, zxid) = self.collect_names(first).await?;
+            Ok(((children, self.owner), zxid))
+        })
     }
 
     /// Requests the first page now, and returns its names. Apache's server returns all names.
@@ -339,6 +356,7 @@ impl Handle {
             request,
             listed: None,
             last: None,
+            owner: None,
             is_done: false,
         }
     }

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::{put_option, read_option, read_u32};
-use crate::{DecodeError, Reader, Record, Stat, Writer, Zxid};
+use crate::{DecodeError, EphemeralOwner, Reader, Record, Stat, Writer, Zxid};
 
 /// The number of siblings that a page contains before the child [`PageRequest::up_to`]. A
 /// [`PageFilter`] keeps as many before the last child.
@@ -36,9 +36,12 @@ pub struct PageRequest {
     /// The page leaves out each child that has both a higher czxid and a higher sequence number.
     /// The server compares the last ten bytes of the names. A shorter name counts as the lowest.
     pub up_to: Option<String>,
-    /// The children that the client does not need. `None` takes no bytes, not even the bool. A
-    /// server of release 0.1.0 ignores this field.
+    /// The children that the client does not need. As the last field, `None` takes no bytes, not
+    /// even the bool. A server of release 0.1.0 ignores this field.
     pub filter: Option<PageFilter>,
+    /// Whether the page has [`Page::owner`]. `false` takes no bytes. A server before release 0.3.0
+    /// ignores this field.
+    pub has_owner: bool,
 }
 
 /// Leaves children out of a page by their names. Layout: string text, string except.
@@ -77,6 +80,9 @@ pub struct Page {
     pub next: Option<PageCursor>,
     /// Whether [`PageRequest::up_to`] has left out the first child.
     pub has_earlier_children: bool,
+    /// The owner of the parent, as a long. Unlike the Stat, it shows a container and a TTL. `None`
+    /// takes no bytes, and `Some` has no bool.
+    pub owner: Option<EphemeralOwner>,
 }
 
 /// A child in a page, or in the result of a take. Layout: string name, bool, and if that is set,
@@ -115,6 +121,7 @@ impl Record for PageRequest {
                 0 => None,
                 _ => read_option(reader, PageFilter::decode)?,
             },
+            has_owner: reader.remaining() > 0 && reader.bool()?,
         })
     }
 
@@ -127,9 +134,11 @@ impl Record for PageRequest {
         put_option(out, self.changed_since, |out, since| out.put_long(since.0));
         out.put_bool(self.includes_parents);
         put_option(out, self.up_to.as_ref(), |out, name| out.put_string(name));
-        if let Some(filter) = &self.filter {
+        if self.filter.is_some() || self.has_owner {
+            put_option(out, self.filter.as_ref(), |out, filter| filter.encode(out));
+        }
+        if self.has_owner {
             out.put_bool(true);
-            filter.encode(out);
         }
     }
 }
@@ -172,6 +181,10 @@ impl Record for Page {
             unchanged_digest: reader.i64()?.cast_unsigned(),
             next: read_option(reader, PageCursor::decode)?,
             has_earlier_children: reader.bool()?,
+            owner: match reader.remaining() {
+                0 => None,
+                _ => Some(EphemeralOwner::from_raw(reader.i64()?, true)),
+            },
         })
     }
 
@@ -181,6 +194,9 @@ impl Record for Page {
         out.put_long(self.unchanged_digest.cast_signed());
         put_option(out, self.next.as_ref(), |out, next| next.encode(out));
         out.put_bool(self.has_earlier_children);
+        if let Some(owner) = self.owner {
+            out.put_long(owner.to_raw());
+        }
     }
 }
 

@@ -67,6 +67,7 @@ impl PageRead {
         let start = starts.max_by_key(NodeRef::order_key);
         let last_child = request.filter.as_ref().and_then(|_| parent.last_child());
         let unfiltered = earliest_predecessor(last_child);
+        let owner = request.has_owner.then(|| parent.owner());
         Ok(Self {
             request,
             view: None,
@@ -77,6 +78,7 @@ impl PageRead {
             page: Page {
                 stat: parent.stat(),
                 has_earlier_children,
+                owner,
                 ..Page::default()
             },
             bytes: 0,

@@ -295,7 +295,7 @@ fn a_filter_keeps_other_names_the_named_child_and_the_newest_children() {
 
 /// Release 0.1.0 sends no filter, and ignores the bytes behind the fields that it knows.
 #[test]
-fn a_filter_only_appends_bytes_to_the_request_for_a_page() {
+fn a_filter_and_the_owner_only_append_bytes_to_the_request_for_a_page() {
     use zk_proto::{Reader, Record};
     let filtered = filtered_page("a", "b");
     let plain = PageRequest {
@@ -304,7 +304,15 @@ fn a_filter_only_appends_bytes_to_the_request_for_a_page() {
     };
     let plain_bytes = b"\0\0\0\x02/d\0\xff\xff\xff\xff\xff\xff\xff\xff\0\0\0\0";
     let filter_bytes = b"\x01\0\0\0\x01a\0\0\0\x01b";
-    for (request, suffix) in [(plain, &[][..]), (filtered, filter_bytes)] {
+    let with_owner = PageRequest {
+        has_owner: true,
+        ..plain.clone()
+    };
+    for (request, suffix) in [
+        (plain, &[][..]),
+        (filtered, filter_bytes),
+        (with_owner, b"\0\x01"),
+    ] {
         let bytes = request.to_bytes();
         assert_eq!(bytes, [plain_bytes, suffix].concat());
         let decoded = PageRequest::decode(&mut Reader::new(&bytes));
