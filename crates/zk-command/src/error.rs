@@ -104,6 +104,16 @@ impl CliError {
         }
     }
 
+    /// Adds what a command of several writes has done before this error, so that the message does
+    /// not claim that nothing has changed. An error that has no outcome gets a notice instead.
+    pub(crate) fn after_applied_part(self, json: bool, sentence: &str) -> Self {
+        if let Self::Client(error) = self {
+            return error.with_applied_part(sentence).into();
+        }
+        print_notice(json, format_args!("{sentence}"));
+        self
+    }
+
     /// The missing znode, if it is the reason for the failure.
     pub(crate) fn missing_path(&self) -> Option<&str> {
         match self {
@@ -164,6 +174,7 @@ impl CliError {
                 fields.insert("path".into(), error.path().into());
                 fields.insert("code".into(), error.kind().code().name().into());
                 let applied = match error.outcome() {
+                    _ if error.applied_part().is_some() => "partly applied",
                     Outcome::NotApplied => "not applied",
                     Outcome::Unknown => "unknown",
                 };
@@ -255,7 +266,7 @@ fn is_socket_error(error: &anyhow::Error) -> bool {
 fn describe_error(error: &zk_client::Error) -> String {
     let path = error.path().unwrap_or("");
     let parent = parent_of(path);
-    match error.kind() {
+    let message = match error.kind() {
         ErrorKind::NoNode if is_create(error.op()) => {
             format!("Node does not exist: {parent}, the parent of {path}")
         }
@@ -274,13 +285,19 @@ fn describe_error(error: &zk_client::Error) -> String {
         ErrorKind::NotReadOnly => format!("Not a read-only call: {path}"),
         ErrorKind::QuotaExceeded => format!("Quota has exceeded : {path}"),
         ErrorKind::Unimplemented => format!("The server has no {}: {path}", error.op().name()),
-        _ => error.to_string(),
+        _ => return error.to_string(),
+    };
+    match (error.applied_part(), error.outcome()) {
+        (Some(part), _) => format!("{message}; {part}"),
+        (None, Outcome::Unknown) => format!("{message} (outcome unknown)"),
+        (None, Outcome::NotApplied) => message,
     }
 }
 
 fn client_error_hint(error: &zk_client::Error) -> Option<String> {
     let path = error.path().unwrap_or("");
     let (path, parent) = (as_argument(path), as_argument(parent_of(path)));
+    let is_not_applied = error.outcome() == Outcome::NotApplied;
     Some(match error.kind() {
         ErrorKind::NoNode if is_create(error.op()) => format!("create {parent} first"),
         ErrorKind::NoNode => format!("list the znodes that exist: zk ls {parent}"),
@@ -298,7 +315,7 @@ fn client_error_hint(error: &zk_client::Error) -> Option<String> {
             "authenticate as the super user, with --auth-file, --sasl-user or --tls-cert; other \
              users need the permission w in zk getAcl {CONFIG_PATH}"
         ),
-        ErrorKind::NoAuth if error.op() == OpCode::REMOVE_RECURSIVE => format!(
+        ErrorKind::NoAuth if error.op() == OpCode::REMOVE_RECURSIVE && is_not_applied => format!(
             "nothing was deleted, because an ACL in this subtree or of its parent forbids it; list \
              them: zk dump {path} and zk getAcl {parent}; log in with --auth-file or addauth"
         ),
@@ -360,6 +377,7 @@ fn client_error_hint(error: &zk_client::Error) -> Option<String> {
             "check that a server runs at the address in --server, or wait longer with --timeout"
                 .to_owned()
         }
+        _ if error.applied_part().is_some() => "check what remains before you repeat it".to_owned(),
         _ if error.outcome() == Outcome::Unknown => {
             "the server may have applied it; check before you repeat it".to_owned()
         }

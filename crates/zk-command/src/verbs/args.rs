@@ -117,8 +117,12 @@ pub(crate) enum Verb {
     },
     /// Print a subtree as JSON lines, which `load` can read
     ///
-    /// Servers report containers and znodes with a TTL as persistent znodes. To keep these kinds,
-    /// run `zk files snapshot --json` on a backup.
+    /// zk reads again what changes meanwhile, so the lines show one moment. If the subtree does not
+    /// settle, zk prints all that it saw, and warns; `zk backup` is exact under any load. A large
+    /// dump waits in a file in TMPDIR until it is complete.
+    ///
+    /// Apache's server reports containers and znodes with a TTL as persistent znodes. To keep these
+    /// kinds there, run `zk files snapshot --json` on a snapshot.
     Dump {
         /// The top of the subtree
         #[arg(default_value = "/")]

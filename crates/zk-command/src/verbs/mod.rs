@@ -71,7 +71,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
         Verb::Discover { base, service } => {
             discovery::discover_services(session, out, base, service).await
         }
-        Verb::Dump { path } => dump::dump(session, out, &path).await,
+        Verb::Dump { path } => dump::dump(session.chroot_handle(), out, &path).await,
         Verb::Get {
             stat,
             watch,

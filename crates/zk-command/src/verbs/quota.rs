@@ -102,7 +102,8 @@ pub(super) async fn set(
     let flags = [limit.count, limit.bytes, limit.hard_count, limit.hard_bytes];
     let limits = change_limits(limits.unwrap_or_default(), flags);
     write_limits(zk, &absolute, limits, version).await?;
-    warn_if_exceeded(zk, out, &absolute, &limits).await?;
+    let warned = warn_if_exceeded(zk, out, &absolute, &limits).await;
+    warned.map_err(|error| error.after_applied_part(out.is_json(), "the quota is set"))?;
     Ok(out.print_if_json(json!({ "path": path, "limits": limits.limit_entries() }))?)
 }
 

@@ -1,9 +1,12 @@
 //! Verbs for a znode and all its descendants.
 
-use futures::{StreamExt as _, TryStreamExt as _, stream};
+use std::future::ready;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::{StreamExt as _, stream};
 use zk_client::__private::PIPELINE_DEPTH;
 use zk_client::ops::Visited;
-use zk_client::{ErrorKind, Handle, Stat};
+use zk_client::{ErrorKind, Handle, Outcome, Stat};
 use zk_proto::{Acl, WatcherType};
 
 use super::partial_walk::{SkippedNodes, walk_past_refusals};
@@ -55,7 +58,7 @@ pub(super) async fn list(session: &mut CliSession, out: Printer, top: &str, watc
 }
 
 /// Sets the ACL of all znodes. If the output cannot be written any more, it still sets the other
-/// ACLs.
+/// ACLs. An error says how many znodes have the new ACL.
 pub(super) async fn set_acl(
     zk: &Handle,
     out: Printer,
@@ -74,35 +77,81 @@ pub(super) async fn set_acl(
             Ok(()) => set_one_acl(zk, &visited.path, acl, version).await,
             Err(refusal) => Err(refusal),
         };
-        Ok::<_, CliError>((visited.path, visited.depth, changed))
+        Ok((visited.path, visited.depth, changed))
+    };
+    let mut progress = AclProgress {
+        out,
+        prints_stats: stat || out.is_json(),
+        skipped: SkippedNodes::new(out),
+        changed_count: 0,
+        has_unknown_outcome: false,
+        printed: Ok(()),
     };
     // An error at the top, or another version, ends the command before it changes the next znode.
-    let top_change = match walk.next().await {
-        Some(top) => Some(change(top).await),
-        None => None,
-    };
+    if let Some(top) = walk.next().await {
+        progress.record(change(top).await)?;
+    }
     let sets_in_flight = if version.is_some() { 1 } else { PIPELINE_DEPTH };
-    let mut changes = stream::iter(top_change).chain(walk.map(change).buffered(sets_in_flight));
-    let mut skipped = SkippedNodes::new(out);
-    let mut printed = Ok(());
-    while let Some((path, depth, changed)) = changes.try_next().await? {
-        let found = match changed {
+    let has_failed = AtomicBool::new(false);
+    let walk = walk.take_while(|_| ready(!has_failed.load(Ordering::Relaxed)));
+    let mut changes = walk.map(change).buffered(sets_in_flight);
+    let mut result = Ok(());
+    // The servers also apply the requests behind a failed one, so their replies count.
+    while let Some(change) = changes.next().await {
+        result = result.and(progress.record(change));
+        has_failed.store(result.is_err(), Ordering::Relaxed);
+    }
+    progress.finish(result)
+}
+
+/// What `setAcl -R` has done so far.
+struct AclProgress {
+    out: Printer,
+    prints_stats: bool,
+    skipped: SkippedNodes,
+    changed_count: usize,
+    /// Whether a request without a reply may have changed a further znode.
+    has_unknown_outcome: bool,
+    printed: std::io::Result<()>,
+}
+
+impl AclProgress {
+    /// Takes the path, the depth and the result for a znode. Fails if the command must end.
+    fn record(&mut self, change: zk_client::Result<(String, usize, Result<Stat>)>) -> Result {
+        let (path, depth, changed) = change?;
+        let stat = match changed {
             Err(CliError::Client(error)) if error.kind() == ErrorKind::NoNode && depth > 0 => None,
             Err(CliError::Client(error)) if error.kind() != ErrorKind::NoAuth => {
+                self.has_unknown_outcome |= error.outcome() == Outcome::Unknown;
                 return Err(error.into());
             }
-            changed => skipped.check(depth, changed)?,
+            changed => self.skipped.check(depth, changed)?,
         };
-        if let Some(found) = found
-            && printed.is_ok()
-            && (stat || out.is_json())
-        {
-            let stat = found.into();
-            printed = out.print(&StatOutput { path, stat });
+        let Some(stat) = stat else {
+            return Ok(());
+        };
+        self.changed_count += 1;
+        if self.prints_stats && self.printed.is_ok() {
+            let stat = stat.into();
+            self.printed = self.out.print(&StatOutput { path, stat });
         }
+        Ok(())
     }
-    skipped.finish()?;
-    Ok(printed?)
+
+    fn finish(self, result: Result) -> Result {
+        let Err(error) = result.and(self.skipped.finish()) else {
+            return Ok(self.printed?);
+        };
+        let at_least = match self.has_unknown_outcome {
+            true => "at least ",
+            false => "",
+        };
+        let part = format!(
+            "the subtree is partly changed: {at_least}{} of its znodes have the new ACL",
+            self.changed_count
+        );
+        Err(error.after_applied_part(self.out.is_json(), &part))
+    }
 }
 
 async fn set_one_acl(zk: &Handle, path: &str, acl: &[Acl], version: Option<i32>) -> Result<Stat> {
@@ -184,7 +233,7 @@ fn draw_branches(left: &[usize]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use zk_client::{Client, Id, Perms, Txn};
+    use zk_client::{Client, ErrorCode, Id, OpCode, Perms, Txn};
     use zk_testkit::{FaultProxy, TestServer, client_builder};
 
     use super::*;
@@ -230,6 +279,35 @@ mod tests {
             let set = set_acl(&zk, out, "/t", &acl, (version, false));
             set.await.unwrap_err();
             assert_eq!(zk.get_acl("/t/0/1").await.unwrap().0, [Acl::open()]);
+        }
+    }
+
+    #[tokio::test]
+    async fn the_error_counts_the_znodes_that_have_the_new_acl() {
+        for version in [Some(0), None] {
+            let (_server, proxy, zk) = start_with_tree(60).await;
+            let acl = [Acl::new(Perms::READ, Id::anyone())];
+            zk.set_acl("/t/1/5", [Acl::open()]).await.unwrap();
+            // Without a version, the first znode below the top fails while others are in flight.
+            let fail_after_top = async {
+                if version.is_some() {
+                    return None;
+                }
+                proxy.wait_for_request(OpCode::SET_ACL).await;
+                Some(proxy.inject_error(OpCode::SET_ACL, ErrorCode::THROTTLED_OP))
+            };
+            let set = set_acl(&zk, Printer::new(false), "/t", &acl, (version, false));
+            let (_fault, result) = futures::future::join(fail_after_top, set).await;
+            let error = result.unwrap_err();
+
+            let mut changed_count = 0;
+            let mut walk = zk.walk("/t");
+            while let Some(visited) = walk.try_next().await.unwrap() {
+                changed_count += usize::from(zk.get_acl(visited.path).await.unwrap().0 == acl);
+            }
+            let part = format!("changed: {changed_count} of its znodes have the new ACL");
+            assert!(error.to_string().contains(&part), "{part}: {error}");
+            assert_eq!(error.to_json()["error"]["outcome"], "partly applied");
         }
     }
 

@@ -339,3 +339,77 @@ async fn a_dump_leaves_out_the_subtree_of_a_hidden_acl_and_can_be_loaded() {
     loaded.text();
     expect_output(&other, "ls -R /t", "/t\n/t/b\n").await;
 }
+
+#[tokio::test]
+async fn containers_and_ttls_are_dumped_and_loaded_if_the_server_reports_them() {
+    let server = TestServer::start_with(|config| config.core.extended_types = true);
+    let server = server.await.unwrap();
+    for line in ["create /t", "create -c /t/c", "create -t 1h /t/ttl"] {
+        run_zk(&server, line).await.text();
+    }
+    let dumped = run_zk(&server, "dump /t").await;
+    let lines = dumped.json();
+    let kinds = Vec::from_iter(lines.iter().map(|line| &line["kind"]));
+    assert_eq!(kinds, ["persistent", "container", "ttl"]);
+    assert_eq!((&lines[2]["ttl_ms"], &*dumped.err), (&json!(3_600_000), ""));
+
+    run_zk(&server, "deleteall /t").await.text();
+    let loaded = run_zk_with_input(&server, &["load"], &dumped.out).await;
+    loaded.text();
+    expect_output(&server, "dump /t", &dumped.out).await;
+    let plain = run_zk(&server, "--no-extensions dump /t").await;
+    plain.assert_exit(0, "does not report containers and TTLs");
+}
+
+#[tokio::test]
+async fn a_dump_reads_a_limited_number_of_bytes_ahead_and_a_quiet_tree_once() {
+    let server = TestServer::start().await.unwrap();
+    let client = server.client().await.unwrap();
+    let data = "x".repeat(1_000_000);
+    for number in 0..24 {
+        client.create(format!("/{number}"), &data).await.unwrap();
+    }
+    let proxy = server.proxy().await.unwrap();
+    let dumped = run_zk(&server, &format!("--server={} dump", proxy.address())).await;
+    let lines = dumped.json();
+    assert_eq!(lines.iter().filter(|line| line["data"] == data).count(), 24);
+
+    let frames = proxy.frames();
+    let mut unanswered = 0;
+    for frame in &frames {
+        unanswered += usize::from(frame.is_request(OpCode::GET_DATA));
+        unanswered -= usize::from(frame.is_reply(OpCode::GET_DATA));
+        // 16 MiB, and the empty root.
+        assert!(unanswered <= 17);
+    }
+    let lists = frames.iter().filter(|frame| frame.is_request(OpCode::PAGE));
+    assert_eq!(lists.count(), 25);
+}
+
+#[tokio::test]
+async fn a_load_that_fails_midway_does_not_say_that_nothing_has_changed() {
+    let server = TestServer::start().await.unwrap();
+    let proxy = server.proxy().await.unwrap();
+    let _failure = proxy.inject_error(OpCode::SET_ACL, ErrorCode::THROTTLED_OP);
+    let input = ["/a", "/a/1"].map(|path| dump_line(path, "", READ_ONLY));
+    let args = ["--json", "--server", &proxy.connect_string(), "load"];
+    let loaded = run_zk_with_input(&server, &args, &input.concat()).await;
+    loaded.assert_exit(1, "with at least 2 created");
+    loaded.assert_exit(1, r#""outcome":"partly applied""#);
+}
+
+#[tokio::test]
+async fn deleteall_refuses_the_root_first_and_counts_what_it_has_deleted() {
+    let server = TestServer::start().await.unwrap();
+    for node in ["/t", "/t/a", "/t/a/kept", "/t/b", "/t/c"] {
+        run_zk(&server, &format!("create {node}")).await.text();
+    }
+    run_zk(&server, "setAcl /t/a world:anyone:r").await.text();
+    let root = run_zk(&server, "--no-extensions deleteall /").await;
+    root.assert_exit(2, "nothing was deleted");
+    let atomic = run_zk(&server, "deleteall /t").await;
+    atomic.assert_exit(1, "nothing was deleted");
+    let partial = run_zk(&server, "--no-extensions deleteall /t").await;
+    partial.assert_exit(1, "partly deleted: 2 of its znodes are gone");
+    expect_output(&server, "ls /t", "[a]\n").await;
+}

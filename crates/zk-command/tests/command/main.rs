@@ -7,6 +7,7 @@ mod config_rollout;
 mod cron;
 mod doctor;
 mod dump;
+mod dump_under_change;
 mod file_tools;
 mod holders;
 mod inspect;

@@ -57,6 +57,7 @@ pub(super) async fn write_actions(
         final_acls: Vec::new(),
         created: 0,
         overwritten: 0,
+        has_written: false,
     };
     let mut result = writer.write_all(actions).await;
     // The ACLs are also set after a failure or a signal, so that no temporary ACL stays.
@@ -69,10 +70,13 @@ pub(super) async fn write_actions(
         "{} created, {} overwritten",
         writer.created, writer.overwritten
     );
-    if result.is_err() {
-        let what = format_args!("the restore is incomplete, with at least {counts}");
-        print_notice(out.is_json(), what);
-        return result;
+    if let Err(error) = result {
+        let part = format!("the restore is incomplete, with at least {counts}");
+        if writer.has_written {
+            return Err(error.after_applied_part(out.is_json(), &part));
+        }
+        print_notice(out.is_json(), format_args!("{part}"));
+        return Err(error);
     }
     Ok(out.print(&TextOrJson {
         json: json!({ "created": writer.created, "overwritten": writer.overwritten }),
@@ -97,6 +101,8 @@ struct SubtreeWriter<'a> {
     final_acls: Vec<SetAcl>,
     created: usize,
     overwritten: usize,
+    /// Whether the ensemble has or may have changed, even if only in a counter or an ACL.
+    has_written: bool,
 }
 
 /// Protects a znode before it gets the data of the source.
@@ -272,8 +278,10 @@ impl<'a> SubtreeWriter<'a> {
             purposes.push(purpose);
         }
         self.txn_bytes = 0;
+        let results = self.restrict_and_send(txn).await?;
+        self.has_written = true;
         let mut moved = Vec::new();
-        for (purpose, result) in purposes.into_iter().zip(self.restrict_and_send(txn).await?) {
+        for (purpose, result) in purposes.into_iter().zip(results) {
             match (purpose, result) {
                 (
                     OpPurpose::Create {
@@ -322,6 +330,9 @@ impl<'a> SubtreeWriter<'a> {
         let mut undos = Vec::new();
         let mut failure = None;
         while let Some(result) = sets.next().await {
+            let is_refused =
+                matches!(&result, Err(error) if error.outcome() == Outcome::NotApplied);
+            self.has_written |= !is_refused;
             match result {
                 Ok(undo) => undos.push(undo),
                 Err(error) => _ = failure.get_or_insert(error),

@@ -1,4 +1,4 @@
-//! Writes subtrees as JSON lines, which `zk load` reads.
+//! The lines of a dump.
 //!
 //! Each line contains one znode. Parents come before their children. This is one line, wrapped:
 //!
@@ -8,23 +8,18 @@
 //! ```
 //!
 //! If the data is not UTF-8, it is in `data_base64`. The kind is `persistent`, `ephemeral`,
-//! `container` or `ttl`. A `ttl` znode also has `ttl_ms`. Servers do not report to clients which
-//! znodes are containers or have a TTL, so a dump contains them as persistent znodes. `zk files
-//! snapshot --json` prints their real kind.
+//! `container` or `ttl`. A `ttl` znode also has `ttl_ms`.
 
 use std::io;
 
 use anyhow::{Context as _, ensure};
 use serde::{Deserialize, Serialize, de};
 use serde_json::{Map, Value};
-use zk_client::{Acl, Handle, Id};
+use zk_client::{Acl, Id};
 use zk_proto::{EphemeralOwner, SessionId, TTL_MS_MAX};
 
-use super::partial_walk::{SkippedNodes, walk_past_refusals};
 use crate::acl::parse_perms;
-use crate::error::{CliError, Result};
-use crate::output::{AclEntry, Escaped, JsonData, Printer};
-use crate::session::CliSession;
+use crate::output::{AclEntry, JsonData};
 
 /// A line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -134,70 +129,12 @@ fn open_acl() -> Vec<AclEntry> {
     vec![AclEntry::from(&Acl::open())]
 }
 
-/// The parent of the servers' own znodes. A dump contains them only on request.
-pub(crate) const SYSTEM_PATH: &str = "/zookeeper";
-/// The znodes that every ensemble has. `load` does not change them.
-pub(crate) const BUILT_IN_PATHS: [&str; 3] = [SYSTEM_PATH, "/zookeeper/config", "/zookeeper/quota"];
-
-/// A znode that cannot be copied is left out with its descendants, so that `load` accepts the rest.
-pub(super) async fn dump(session: &CliSession, out: Printer, top: &str) -> Result {
-    let zk: &Handle = session.chroot_handle();
-    let system = SYSTEM_PATH.strip_prefix(zk.root().trim_end_matches('/'));
-    let walk = walk_past_refusals(zk, top, |zk, path| {
-        let node = zk.get(path).submit();
-        let acl = zk.get_acl(path).submit();
-        let children = zk.child_pages(path).names();
-        let path = path.to_owned();
-        async move {
-            let (node, (acl, _)) = (node.await?, acl.await?);
-            reject_masked_acl(&path, &acl)?;
-            Ok(((node, acl), children.await?.names))
-        }
-    });
-    let mut walk = walk.prune(move |path, _| Some(path) == system);
-    let mut skipped = SkippedNodes::new(out);
-    while let Some(visited) = walk.try_next().await? {
-        let Some((node, acl)) = skipped.check(visited.depth, visited.content)? else {
-            continue;
-        };
-        let line = DumpLine {
-            kind: match node.stat.ephemeral_owner {
-                0 => NodeKind::Persistent,
-                _ => NodeKind::Ephemeral,
-            },
-            ttl_ms: None,
-            data: JsonData::new(&node.data),
-            acl: to_entries(&acl),
-            path: visited.path,
-        };
-        // The format is always JSON, because `load` reads it.
-        Printer::new(true).print(&line)?;
-    }
-    skipped.finish()
-}
-
-fn reject_masked_acl(path: &str, acl: &[Acl]) -> Result {
-    match acl.iter().find(|entry| is_digest_masked(entry)) {
-        None => Ok(()),
-        Some(masked) => Err(CliError::InvalidData(format!(
-            "the ACL of {path} hides {}: log in with --auth as an identity that has the \
-             permission a",
-            Escaped(&masked.id.id)
-        ))),
-    }
-}
-
 /// ClickHouse Keeper reports an open ACL as an empty list, which other servers refuse in a create.
-fn to_entries(acl: &[Acl]) -> Vec<AclEntry> {
+pub(super) fn to_entries(acl: &[Acl]) -> Vec<AclEntry> {
     if acl.is_empty() {
         return open_acl();
     }
     acl.iter().map(AclEntry::from).collect()
-}
-
-/// Servers replace the hash of a digest identity by `x` if the client may not change the ACL.
-fn is_digest_masked(acl: &Acl) -> bool {
-    acl.id.scheme == "digest" && acl.id.id.ends_with(":x")
 }
 
 impl crate::output::Printable for DumpLine {
@@ -253,7 +190,7 @@ mod tests {
 
     #[test]
     fn each_kind_of_line_matches_the_golden_file() {
-        let golden = include_str!("../../../../tests/golden/formats/dump.jsonl");
+        let golden = include_str!("../../../../../tests/golden/formats/dump.jsonl");
         for text in golden.lines() {
             let line = DumpLine::parse(text).unwrap().unwrap();
             assert_eq!(serde_json::to_string(&line).unwrap(), text);
