@@ -196,10 +196,10 @@ async fn a_refused_deletion_names_the_znode() {
 #[tokio::test]
 async fn the_error_of_a_deletion_counts_the_znodes_that_are_gone() {
     for (fan_outs, protected) in [
-        (&[3, 400][..], "/t"),
-        (&[3, 400], "/t/0"),
-        (&[3, 400], "/t/1"),
-        (&[3, 400], "/t/2"),
+        (&[11, 100][..], "/t/0"),
+        (&[3, 4], "/t"),
+        (&[3, 4], "/t/1"),
+        (&[3, 4], "/t/2"),
         (&[3], "/t"),
     ] {
         let server = TestServer::start().await.unwrap();

@@ -1,5 +1,5 @@
-//! An old and a new version of a type get the same random edits. An update by the old version fails,
-//! or stores what the new version would have stored.
+//! An old and a new version of a type get the same random edits. An update by the old version
+//! fails, or stores what the new version would have stored.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
