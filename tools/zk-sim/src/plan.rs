@@ -34,6 +34,7 @@ const MEMORY_SEED_SALT: u64 = 0x3e30_51a7;
 
 /// Like [`DISCONNECT_SEED_SALT`], for the simulations with a small write window.
 const WINDOW_SEED_SALT: u64 = 0x71d0_b17e;
+const CORRECTION_SEED_SALT: u64 = 0xc10c_5eed;
 
 /// The shortest mean time between two uses of a recipe. Shorter times make runs slower and find
 /// little more.
@@ -109,6 +110,8 @@ pub(crate) struct AppsPlan {
     /// The mean between two uses of a recipe.
     pub(crate) think_time: Duration,
     pub(crate) workloads: Vec<RecipeWorkload>,
+    /// The applications have the right time, and the leader's clock is often hours or years wrong.
+    pub(crate) has_clock_corrections: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -399,6 +402,10 @@ impl SimulationPlan {
         let count = random.between(2, APPS_MAX);
         let workloads = RecipeWorkload::draw_some(random);
         let workloads = only.map_or(workloads, |only| vec![only]);
+        let has_clock_corrections = workloads.contains(&RecipeWorkload::CronJob)
+            && !workloads.contains(&RecipeWorkload::TimeLease)
+            && kinds.contains(FaultKind::ClockJumps)
+            && Random::new(self.seed ^ CORRECTION_SEED_SALT).chance(500);
         let load = u32::try_from(workloads.len()).expect("few workloads");
         let plan = Self {
             voters: random.pick(&[3, 3, 3, 5]),
@@ -431,6 +438,7 @@ impl SimulationPlan {
                 think_time: (session_timeout / narrow_to_u32(random.between(1, 8)))
                     .max(THINK_TIME_MIN),
                 workloads,
+                has_clock_corrections,
             },
             ..self
         };
@@ -440,6 +448,9 @@ impl SimulationPlan {
         for (weight, kind) in faults.weights.iter_mut().zip(FaultKind::value_variants()) {
             if kind.needs_apps() && kinds.contains(*kind) && random.chance(700) {
                 *weight = kind.weight() * narrow_to_u32(random.between(1, 4));
+            }
+            if *kind == FaultKind::ClockJumps && has_clock_corrections {
+                *weight = kind.weight() * 12;
             }
         }
         Self { faults, ..plan }

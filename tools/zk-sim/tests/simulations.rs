@@ -48,6 +48,21 @@ fn fifty_seeds_with_recipes_violate_nothing() {
     }
 }
 
+#[test]
+fn schedules_often_follow_the_correction_of_a_clock() {
+    let options = SimulationOptions {
+        workload: Some(RecipeWorkload::CronJob),
+        ..simulation_options(true)
+    };
+    let has_correction = |&seed: &u64| {
+        let report = run(seed, options);
+        assert_eq!(report.violation, None, "seed {seed}");
+        let never_reached = report.coverage.unreached_points(true);
+        !never_reached.contains(&CoveragePoint::RecipeClockCorrected)
+    };
+    assert_eq!((0..40).filter(has_correction).take(3).count(), 3);
+}
+
 /// The command `zk-sim` requires all states only from runs of thousands of simulations.
 #[test]
 fn a_hundred_seeds_violate_nothing_and_cover_snapshot_transfers_and_lost_data() {

@@ -19,6 +19,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::context::SimContext;
 use crate::net::{ConnEvent, ConnNumber, ConnPurpose, ConnSide, MachineIndex};
+use crate::plan::AppsPlan;
 use crate::schedule::{ClientIndex, Incarnation, SimEvent, SimTime};
 use crate::server::clock::true_wall_clock_ms;
 use journal::AppJournal;
@@ -77,6 +78,8 @@ impl SimApp {
         self.incarnation += 1;
         ctx.net.machine_mut(self.machine).incarnation = self.incarnation;
         ctx.trace_simulation(|| format!("app {} starts", self.index));
+        let start_time = start_time_of_day(&ctx.plan.apps);
+        ctx.checker.recipes.set_apps_start_time(start_time);
         let runtime = VirtualRuntime::new();
         let (sockets, journal) = (AppSockets::default(), AppJournal::default());
         let settings = AppSettings::draw(ctx, self.index, sockets.clone(), journal.clone());
@@ -232,12 +235,7 @@ impl SimApp {
         let passed = ctx.now.since(running.clock);
         running.clock = ctx.now;
         let skew = CLOCK_SKEW_MAX / 4 * u32::from(self.index % 4);
-        // A lease ends only when both clocks have passed its end, so it needs the servers' time.
-        let start = if ctx.plan.apps.workloads.contains(&RecipeWorkload::TimeLease) {
-            Duration::from_millis(true_wall_clock_ms(SimTime(0)).unsigned_abs())
-        } else {
-            START_SINCE_UNIX_EPOCH
-        };
+        let start = start_time_of_day(&ctx.plan.apps);
         let time = SystemTime::UNIX_EPOCH + start + ctx.now.since(SimTime(0));
         with_time_of_day(time + skew, || {
             with_random_seed(ctx.random.next(), || {
@@ -282,6 +280,17 @@ impl AppProcess {
             }
             !socket.is_closed
         });
+    }
+}
+
+/// The time of day of the applications when the simulation begins, since 1970.
+fn start_time_of_day(plan: &AppsPlan) -> Duration {
+    // A lease ends only when both clocks have passed its end, and a schedule follows a correction
+    // only if both clocks agree. So these need the servers' time.
+    if plan.has_clock_corrections || plan.workloads.contains(&RecipeWorkload::TimeLease) {
+        Duration::from_millis(true_wall_clock_ms(SimTime(0)).unsigned_abs())
+    } else {
+        START_SINCE_UNIX_EPOCH
     }
 }
 

@@ -145,6 +145,8 @@ pub enum CoveragePoint {
     RecipeItemInOrder,
     RecipeRunBegun,
     RecipeRunRepeated,
+    /// A schedule went back to the present, after the servers' clock had been far ahead.
+    RecipeClockCorrected,
     RecipeJobDone,
     RecipeJobRetried,
     /// A worker recorded the failure of an attempt that had left no result.

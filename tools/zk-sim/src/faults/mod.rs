@@ -83,6 +83,7 @@ impl Simulation {
             | FaultKind::IsolateLeader
             | FaultKind::RetireLeader
             | FaultKind::StopLeader => self.leader(),
+            FaultKind::ClockJumps if self.ctx.plan.apps.has_clock_corrections => self.leader(),
             // These faults need two servers.
             FaultKind::OneWay
             | FaultKind::Flapping
@@ -170,6 +171,9 @@ impl Simulation {
             }
             FaultKind::DiskFull => self.fill_disk(server, duration),
             FaultKind::Rot => self.inject_rot(server, duration),
+            FaultKind::ClockJumps if self.ctx.plan.apps.has_clock_corrections => {
+                self.jump_clock_far(server, duration);
+            }
             FaultKind::ClockJumps => {
                 let ms = i64::try_from(self.ctx.random.log_uniform(1_000, 1 << 38)).expect("small");
                 let ms = if self.ctx.random.chance(500) { ms } else { -ms };
@@ -239,6 +243,17 @@ impl Simulation {
         };
         let mut draw = || servers.swap_remove(self.ctx.random.index(servers.len()));
         (0..some).map(|_| draw()).collect()
+    }
+
+    /// Sets a wall clock wrong by minutes to years, mostly ahead, and for long enough that a
+    /// scheduled job reads it.
+    fn jump_clock_far(&mut self, server: usize, duration: Duration) {
+        let random = &mut self.ctx.random;
+        let ms = i64::try_from(random.log_uniform(1 << 17, 1 << 38)).expect("small");
+        let ms = if random.chance(800) { ms } else { -ms };
+        let duration = duration + Duration::from_millis(random.between(0, 3_000));
+        self.server_mut(server).clock.jump_wall_clock(ms);
+        self.schedule_fault_end(duration, FaultEnd::ResetClock(server));
     }
 
     /// Makes a disk slower by a random factor.

@@ -1,6 +1,7 @@
 //! A scheduled job whose instances restart, fail, and have two schedules.
 //!
-//! The time of day of the applications is years ahead of the servers' clocks, which also jump.
+//! The servers' clocks jump. The time of day of the applications is either years ahead of them, or
+//! right, so that it confirms a correction.
 
 use std::time::{Duration, SystemTime};
 

@@ -47,7 +47,7 @@ mod shared_work;
 mod values;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use zk_client::{Decoder as _, Json};
 use zk_model::{NodeState, TreeModel, parent_of};
@@ -62,6 +62,7 @@ use crate::apps::{AppReport, MirrorId};
 use crate::schedule::{ClientIndex, SimTime};
 use barriers::BarrierChecker;
 use commit::CommitChecker;
+use cron::CronChecker;
 use holders::HolderChecker;
 use jobs::JobChecker;
 use members::MemberChecker;
@@ -90,7 +91,9 @@ pub(crate) struct RecipeChecker {
     commits: CommitChecker,
     rest: RestChecker,
     pace: PaceChecker,
-    starting_deadline: Option<Duration>,
+    cron: CronChecker,
+    /// The time of day of the applications when the simulation began, since 1970.
+    apps_start_time: Duration,
     /// The last reports about each path, as text.
     recent_reports: BTreeMap<String, VecDeque<String>>,
     wanted_nodes: BTreeMap<String, (ClientIndex, String)>,
@@ -126,6 +129,13 @@ impl InvariantChecker {
     /// Checks what the newest transaction of the model has done to the recipes.
     pub(in crate::check) fn check_recipe_txn(&mut self, now: SimTime, header: &TxnHeader) {
         self.recipes.rest.on_txn(now, &self.model, header);
+        let app_time =
+            SystemTime::UNIX_EPOCH + self.recipes.apps_start_time + now.since(SimTime(0));
+        match self.recipes.cron.on_txn(&self.model, header.zxid, app_time) {
+            Ok(None) => {}
+            Ok(Some(state)) => self.record_coverage(state),
+            Err(what) => self.fail_check(now, "R15", format!("at {}, {what}", header.zxid)),
+        }
         match self.recipes.jobs.on_txn(now, &self.model, header) {
             Ok(states) => states
                 .into_iter()
@@ -171,10 +181,6 @@ impl InvariantChecker {
                 .map_err(|what| ("R13", format!("{path}: {what}")))?;
         }
         named("R14", recipes.commits.check_final_state())?;
-        named(
-            "R15",
-            cron::check_final_state(model, recipes.starting_deadline),
-        )?;
         let jobs = recipes.jobs.check_final_state(model);
         jobs.map_err(|(job, what)| ("R16", what + &recipes.recent_reports(job)))
     }
@@ -188,6 +194,10 @@ impl InvariantChecker {
 }
 
 impl RecipeChecker {
+    pub(crate) const fn set_apps_start_time(&mut self, since_unix_epoch: Duration) {
+        self.apps_start_time = since_unix_epoch;
+    }
+
     /// Begins the liveness mode, or begins its times again.
     pub(crate) const fn begin_rest(&mut self, now: SimTime) {
         self.rest.begin(now);
@@ -299,7 +309,7 @@ impl RecipeChecker {
             }
             AppReport::Run(report) => named("R15", cron::check_report(model, report)),
             AppReport::StartingDeadline(deadline) => {
-                self.starting_deadline = Some(deadline);
+                self.cron.starting_deadline = Some(deadline);
                 Ok(None)
             }
             AppReport::Job(name, report) => self.jobs.on_report(&name, report),
