@@ -545,21 +545,79 @@ async fn a_thousand_idle_jobs_send_no_writes() {
 }
 
 #[tokio::test]
-async fn other_data_at_the_path_stays() {
-    use_test_runtime();
+async fn a_znode_of_somebody_else_is_refused_and_stays_as_it_is() {
+    let (_server, zk) = start_with_client().await;
+    let assert_refused = async || {
+        let before = zk.get(PATH).await.unwrap();
+        let job = rare_job(&zk);
+        let result = or_timeout(job.run(pending::<()>(), |_| pending())).await;
+        assert!(
+            matches!(result, Err(Error::ForeignZnode { .. })),
+            "{before:?}"
+        );
+        assert_eq!(CronStatus::read(&zk, PATH).await.map(drop), result);
+        assert_eq!(zk.get(PATH).await.unwrap().stat, before.stat);
+        zk.delete(PATH).await.unwrap();
+    };
+    let counter = 7_i64.to_be_bytes();
+    for data in [
+        &counter[..],
+        b"text",
+        b"null",
+        b"{}",
+        br#"{"rate": 1}"#,
+        br#"{"schedule": "daily", "last_run": null}"#,
+        br#"["daily"]"#,
+    ] {
+        zk.create(PATH, data).await.unwrap();
+        assert_refused().await;
+    }
+    zk.create(PATH, "").ephemeral().await.unwrap();
+    assert_refused().await;
+}
+
+#[tokio::test]
+async fn a_job_takes_an_empty_znode_and_stops_when_that_gets_other_data() {
+    let (_server, zk) = start_with_client().await;
+    zk.create(PATH, "").await.unwrap();
+    zk.create("/job/notes", "text").await.unwrap();
+    let instance = Fleet::new(CronOptions::default()).start(&zk, "a", LONG_PERIOD);
+    wait_for_status(&zk, |status| status.next_time.is_some()).await;
+
+    let value = r#"{"schedule": "daily"}"#;
+    zk.set(PATH, value).await.unwrap();
+    let result = or_timeout(instance.task).await.unwrap();
+    assert!(matches!(result, Err(Error::ForeignZnode { .. })));
+    assert_eq!(zk.get(PATH).await.unwrap().data, value);
+    assert_eq!(zk.get("/job/notes").await.unwrap().data, "text");
+}
+
+#[tokio::test]
+async fn a_status_with_an_invalid_field_stays_and_names_the_reset() {
     let (_server, [client]) = start_with_proxied_clients().await;
-    client.zk.create(PATH, r#"{"rate": 1}"#).await.unwrap();
+    write_status(&client.zk, LONG_PERIOD, "tomorrow").await;
+    let before = client.zk.get(PATH).await.unwrap();
+    let error = CronStatus::read(&client.zk, PATH).await.unwrap_err();
+    assert!(matches!(error, Error::Codec(_)));
+    assert!(error.to_string().contains("zk set /job ''"), "{error}");
     let job = rare_job(&client.zk);
-    let status = CronStatus::read(&client.zk, PATH).await;
-    assert!(matches!(status, Err(Error::Codec(_))));
-    let log = record_warnings(async {
-        tokio::select! {
-            result = job.run(pending::<()>(), |_| pending()) => panic!("{result:?}"),
-            _ = client.proxy.wait_for_request(OpCode::DELETE) => {}
+    let stop = async {
+        for _retry in 0..2 {
+            client.proxy.wait_for_request(OpCode::GET_DATA).await;
         }
-    });
-    assert!(log.await.contains("does not contain the status"));
-    assert_eq!(client.zk.get(PATH).await.unwrap().stat.version, 0);
+    };
+    or_timeout(job.run(stop, |_| pending())).await.unwrap();
+    assert_eq!(client.zk.get(PATH).await.unwrap().stat, before.stat);
+}
+
+/// The server of the reader may lag behind the one that has acknowledged a write.
+#[tokio::test]
+async fn the_status_is_read_after_a_sync() {
+    let (_server, [client]) = start_with_proxied_clients().await;
+    assert_eq!(CronStatus::read(&client.zk, PATH).await, Ok(None));
+    let frames = client.proxy.frames();
+    let position = |op| frames.iter().rposition(|frame| frame.is_request(op));
+    assert!(position(OpCode::SYNC).unwrap() < position(OpCode::GET_DATA).unwrap());
 }
 
 #[test]

@@ -3,17 +3,19 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use serde_json::{Map, Value};
 use tokio::time::Instant;
 use zk_client::ops::TxnOp;
 use zk_client::{CodecError, ErrorKind, Handle, Stat, TxnResult};
 
 use super::CronJob;
 use super::status::CronStatus;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::guard::term::Term;
 use crate::layout::json::set_fields;
 use crate::support::attempts::{Attempt, RetryExt, repeat};
 use crate::support::clock::{from_unix_ms, now};
+use crate::support::stale_reads::sync_unless_read_only;
 
 /// The znode as this instance has written it.
 #[derive(Debug, Clone)]
@@ -117,10 +119,28 @@ impl JobNode {
     }
 }
 
+/// Reads the status after all finished writes. Returns `None` if the job has none yet.
+pub(super) async fn read_status(zk: &Handle, path: &str) -> Result<Option<CronStatus>> {
+    sync_unless_read_only(zk, path).await?;
+    match zk.get(path).optional().await? {
+        Some(node) if node.stat.ephemeral_owner != 0 => Err(foreign_znode(path)),
+        Some(node) => decode_status(path, &node.data),
+        None => Ok(None),
+    }
+}
+
 /// Returns `None` for a znode without data: the job is new, or was reset.
-pub(super) fn decode_status(path: &str, data: &[u8]) -> Result<Option<CronStatus>> {
+fn decode_status(path: &str, data: &[u8]) -> Result<Option<CronStatus>> {
     if data.is_empty() {
         return Ok(None);
+    }
+    // The settings of an application may well have a `schedule` too.
+    let is_status = |fields: Map<String, Value>| {
+        let has_run = fields.get("last_run").is_some_and(Value::is_object);
+        fields.contains_key("schedule") && (fields.contains_key("next_time") || has_run)
+    };
+    if !serde_json::from_slice(data).is_ok_and(is_status) {
+        return Err(foreign_znode(path));
     }
     serde_json::from_slice(data).map_err(|error| {
         let error = zk_client::__private::describe_json_error(&error);
@@ -130,6 +150,13 @@ pub(super) fn decode_status(path: &str, data: &[u8]) -> Result<Option<CronStatus
         );
         CodecError::new(message).into()
     })
+}
+
+fn foreign_znode(path: &str) -> Error {
+    Error::ForeignZnode {
+        path: path.to_owned(),
+        expected: "the znode of a scheduled job",
+    }
 }
 
 /// Writes only the fields that have changed, so that a run which a later release has recorded stays

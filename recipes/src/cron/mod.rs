@@ -31,7 +31,6 @@ use crate::handler::{JobError, SHUTDOWN_GRACE_DEFAULT, Shutdown};
 use crate::support::arguments::{check_duration, check_path, invalid_argument};
 use crate::support::attempts::RetryExt;
 use crate::support::options::options;
-use crate::support::stale_reads::sync_unless_read_only;
 
 options! {
     /// Options of a [`CronJob`]. If the instances have different options, those of the elected
@@ -206,6 +205,8 @@ impl CronJob {
     ///
     /// # Errors
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for an invalid path or option.
+    /// [`Error::ForeignZnode`](crate::Error::ForeignZnode) if the znode at the path is ephemeral or
+    /// has other data than a status. That znode stays as it is.
     /// [`Error::Client`](crate::Error::Client) if the client is closed. After any other error, this
     /// logs a warning and retries.
     ///
@@ -234,18 +235,14 @@ impl CronStatus {
     /// Returns `None` before the job's first instance was elected.
     ///
     /// # Errors
-    /// [`Error::Codec`](crate::Error::Codec) if the znode contains something else.
+    /// [`Error::ForeignZnode`](crate::Error::ForeignZnode) if the znode is ephemeral or has other
+    /// data. [`Error::Codec`](crate::Error::Codec) if a field of the status is invalid.
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for an invalid path.
     /// [`Error::Client`](crate::Error::Client) if the read fails.
     ///
     /// # Cancel safety
     /// Yes.
     pub async fn read(zk: &impl AsHandle, path: &str) -> Result<Option<Self>> {
-        let zk = zk.as_handle().retrying();
-        sync_unless_read_only(&zk, path).await?;
-        match zk.get(path).optional().await? {
-            Some(node) => job_node::decode_status(path, &node.data),
-            None => Ok(None),
-        }
+        job_node::read_status(&zk.as_handle().retrying(), path).await
     }
 }

@@ -27,7 +27,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, Span, error, info_span, warn, warn_span};
 use zk_client::{Handle, Parents};
 
-use super::job_node::JobNode;
+use super::job_node::{JobNode, read_status};
 use super::status::{CLOCK_STEP_MAX, CronStatus, DueAttempt};
 use super::{CronJob, CronRun, RunResult};
 use crate::election::{ElectionOptions, LeaderGuard, LeaderLatch};
@@ -64,6 +64,9 @@ where
             match campaign_and_lead(job, shutdown, &mut handler).await {
                 // The term has logged its loss.
                 Ok(()) | Err(Error::Lost(_)) => {}
+                Err(error @ (Error::ForeignZnode { .. } | Error::OtherRecipe { .. })) => {
+                    return Err(error);
+                }
                 Err(error) => {
                     let waited = shutdown
                         .token
@@ -92,7 +95,12 @@ where
     let directory = child_path(&job.path, CRON_ELECTION);
     let options = ElectionOptions::default().lock(options);
     let latch = LeaderLatch::with_options(&job.zk, directory, &*job.host, options);
-    let campaign = latch.campaign().boxed();
+    let campaign = async {
+        // The election must not be created below a znode of somebody else.
+        read_status(&job.zk.until_answered(), &job.path).await?;
+        latch.campaign().await
+    };
+    let campaign = campaign.boxed();
     let Some(guard) = shutdown.token.run_until_cancelled(campaign).await else {
         return Ok(());
     };
