@@ -13,6 +13,7 @@ use super::settings::{Setting, collect_settings};
 use super::table;
 
 const QUOTES: [char; 6] = ['"', '\'', '“', '”', '‘', '’'];
+const VERSION_DIR: &str = "version-2";
 
 /// A setting that is overridden, because the data is in another directory than the one it names.
 #[derive(Debug, PartialEq, Eq)]
@@ -33,8 +34,8 @@ impl Correction {
     }
 }
 
-/// Refuses a new directory whose name is probably a mistake. Returns the corrections that lead to
-/// existing data.
+/// Refuses an unused directory whose name has a remark or other syntax in it. Returns the
+/// corrections that lead to existing data.
 pub(super) fn check_data_directories(
     sources: &ConfigSources<'_>,
 ) -> Result<Vec<Correction>, ConfigError> {
@@ -59,31 +60,75 @@ pub(super) fn check_data_directories(
 
 fn check_name(setting: &Setting) -> Result<Option<Correction>, ConfigError> {
     let path = &*setting.text;
-    if exists(path) {
+    if is_in_use(path) {
         return Ok(None);
     }
-    // Apache's server reads a file with a byte order mark as ISO-8859-1 too.
-    let as_latin1 = String::from_iter(path.bytes().map(char::from));
-    let mut spellings = [&as_latin1, path.trim()].into_iter();
-    if let Some(existing) = spellings.find(|spelling| exists(spelling)) {
-        let cause = "the directory exists in another spelling";
-        return Ok(Some(Correction::new(setting, existing, cause)));
+    let mut mistake = None;
+    if !exists(path) {
+        // Apache's server reads a file with a byte order mark as ISO-8859-1 too.
+        let misread = misread_as_latin1(path);
+        let mut spellings = [&misread, path.trim()].into_iter();
+        if let Some(existing) = spellings.find(|spelling| exists(spelling)) {
+            let cause = "the directory exists in another spelling";
+            return Ok(Some(Correction::new(setting, existing, cause)));
+        }
+        mistake = find_syntax_mistake(path).map(str::to_owned);
     }
-    let mut later_words = path.split_whitespace().skip(1);
-    let before_remark = path.split_once([' ', '#', ';', ',']);
-    let mistake = if path.contains("# ") || later_words.any(|word| word.starts_with('#')) {
-        "the comment would be a part of the path: move it to a line of its own".to_owned()
-    } else if path.starts_with(QUOTES) || path.ends_with(QUOTES) {
-        "the quotes would be a part of the path: remove them".to_owned()
-    } else if contains_setting(path) {
-        "the next setting would be a part of the path: move it to a line of its own".to_owned()
-    } else if let Some((start, _)) = before_remark.filter(|(start, _)| has_logs(start)) {
-        format!("there is data in {start}, but the rest of the line would be a part of the path")
-    } else {
+    let describe = |part| {
+        format!("there is data in {part}, but the rest of the line would be a part of the path")
+    };
+    let Some(mistake) = mistake.or_else(|| find_part_with_data(path).map(describe)) else {
         return Ok(None);
     };
-    let remedy = "if you mean this name, create the directory";
+    let remedy = "if you mean this name, create the directory with a subdirectory version-2";
     Err(setting.conflict(&format!("{mistake}; {remedy}")))
+}
+
+/// Returns a part of the text that names a directory with data. A part ends before a character that
+/// is not [plain](is_plain). It may omit such characters at the start, as an opening bracket.
+fn find_part_with_data(path: &str) -> Option<String> {
+    let typed = undo_latin1(path).unwrap_or_else(|| path.to_owned());
+    let unopened = typed.trim_start_matches(|first| !is_plain(first));
+    let mut parts = Vec::new();
+    for text in [&typed, unopened] {
+        let ends = text.match_indices(|next| !is_plain(next));
+        parts.extend(ends.filter_map(|(end, _)| text.get(..end)));
+        parts.push(text);
+    }
+    let mut spellings = parts
+        .into_iter()
+        .flat_map(|part| [part.to_owned(), misread_as_latin1(part)]);
+    // An empty part would name the working directory.
+    spellings.find(|part| !part.is_empty() && has_data(part))
+}
+
+fn is_plain(character: char) -> bool {
+    character.is_alphanumeric() || "/._-".contains(character)
+}
+
+/// The text that results if a reader takes UTF-8 for ISO-8859-1.
+fn misread_as_latin1(text: &str) -> String {
+    text.bytes().map(char::from).collect()
+}
+
+/// Reverses [`misread_as_latin1`]. Returns `None` if the text is no result of it.
+fn undo_latin1(text: &str) -> Option<String> {
+    let bytes = text.chars().map(|character| u8::try_from(character).ok());
+    String::from_utf8(bytes.collect::<Option<_>>()?).ok()
+}
+
+/// Finds the syntax of other file formats. This needs no data, so it also protects a new server.
+fn find_syntax_mistake(path: &str) -> Option<&'static str> {
+    let mut later_words = path.split_whitespace().skip(1);
+    if path.contains("# ") || later_words.any(|word| word.starts_with('#')) {
+        Some("the comment would be a part of the path: move it to a line of its own")
+    } else if path.starts_with(QUOTES) || path.ends_with(QUOTES) {
+        Some("the quotes would be a part of the path: remove them")
+    } else if contains_setting(path) {
+        Some("the next setting would be a part of the path: move it to a line of its own")
+    } else {
+        None
+    }
 }
 
 /// Two lines become one after a backslash, or if a script appends to an unfinished line.
@@ -108,11 +153,26 @@ fn exists(path: &str) -> bool {
     Path::new(path).exists()
 }
 
-/// A directory that cannot be listed has none here. The storage reports that error.
+/// Whether a server has used the directory, or an operator has prepared it. A script can create the
+/// directory itself from the same wrong text. The storage reports an error of this look-up.
+fn is_in_use(path: &str) -> bool {
+    let versioned = Path::new(path).join(VERSION_DIR);
+    versioned.try_exists().unwrap_or(true)
+}
+
+fn has_data(path: &str) -> bool {
+    has_logs(path) || has_file(path, b"snapshot.")
+}
+
 fn has_logs(path: &str) -> bool {
-    let entries = fs::read_dir(Path::new(path).join("version-2"));
+    has_file(path, b"log.")
+}
+
+/// A directory that cannot be listed has no file here. The storage reports that error.
+fn has_file(path: &str, prefix: &[u8]) -> bool {
+    let entries = fs::read_dir(Path::new(path).join(VERSION_DIR));
     let mut entries = entries.into_iter().flatten().flatten();
-    entries.any(|entry| entry.file_name().as_encoded_bytes().starts_with(b"log."))
+    entries.any(|entry| entry.file_name().as_encoded_bytes().starts_with(prefix))
 }
 
 #[cfg(test)]
@@ -121,15 +181,22 @@ fn has_logs(path: &str) -> bool {
     reason = "the tests create data directories"
 )]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     /// Returns the corrected settings. `@` stands for a directory with a log in each of `used`.
     fn check(text: &str, used: &[&str]) -> Result<Vec<String>, String> {
+        let logs = used.iter().map(|name| format!("{name}/version-2/log.1"));
+        check_with_files(text, &Vec::from_iter(logs))
+    }
+
+    fn check_with_files(text: &str, files: &[String]) -> Result<Vec<String>, String> {
         let directory = tempfile::tempdir().unwrap();
-        for name in used {
-            let versioned = directory.path().join(name).join("version-2");
-            fs::create_dir_all(&versioned).unwrap();
-            fs::write(versioned.join("log.1"), "").unwrap();
+        for file in files {
+            let path = directory.path().join(file);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
         }
         let root = directory.path().to_str().unwrap();
         let text = text.replace('@', root);
@@ -145,12 +212,16 @@ mod tests {
     }
 
     #[test]
-    fn a_remark_or_quotes_are_refused_unless_that_directory_exists() {
+    fn a_remark_or_quotes_are_refused_unless_that_directory_is_in_use() {
         for (name, cause) in [
             ("data # SSD", "comment"),
             ("data\"", "quotes"),
             ("data#SSD", "there is data in"),
             ("data;", "there is data in"),
+            ("data // SSD", "there is data in"),
+            ("data\t(SSD)", "there is data in"),
+            ("data\u{3000}#数据", "there is data in"),
+            ("data/ (SSD)", "there is data in"),
             ("dataclientPort=2181", "the next setting"),
             ("data ticktime : 3000", "the next setting"),
             ("data# SSD", "comment"),
@@ -161,18 +232,104 @@ mod tests {
                 let error = check(&text, &["data"]).unwrap_err();
                 assert!(error.starts_with("zoo.cfg:2"), "{error}");
                 assert!(error.contains(cause), "{error}");
-                assert_eq!(check(&text, &["data", name]), Ok(Vec::new()));
+                let used = ["data", &misread_as_latin1(name)];
+                assert_eq!(check(&text, &used), Ok(Vec::new()));
             }
         }
         for name in [
             "Ann's data/c#",
             "data2",
+            "data-new",
+            "data.1",
+            "data_log",
+            "dataé",
+            "data/日志",
+            "dat a",
+            "zk (new)",
             "data/new one",
             "env=prod",
             "version=3",
         ] {
             let text = format!("dataDir=@/{name}");
             assert_eq!(check(&text, &["data"]), Ok(Vec::new()));
+        }
+    }
+
+    #[test]
+    fn brackets_around_a_directory_with_data_are_refused() {
+        for value in ["<@/data>", "`@/data`", "(@/data) SSD", "=@/data"] {
+            let text = format!("dataDir={value}");
+            let error = check(&text, &["data"]).unwrap_err();
+            assert!(error.contains("there is data in"), "{error}");
+            assert_eq!(check(&text, &["other"]), Ok(Vec::new()));
+        }
+    }
+
+    /// The names have no `#`, quotes or settings, which are refused without any data too.
+    const NAME_PARTS: &[&str] = &[
+        "a",
+        "Z",
+        "7",
+        "é",
+        "数",
+        "-",
+        "_",
+        ".x",
+        "/x",
+        " x",
+        "\tx",
+        ";",
+        ",",
+        "(",
+        ")",
+        "+",
+        "%",
+        "!",
+        "*",
+        "|",
+        "~",
+        "$",
+        "\u{3000}x",
+        "（",
+        "—",
+    ];
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            ..ProptestConfig::default()
+        })]
+
+        /// The name is `parts`, and the directory with data is a prefix of them.
+        #[test]
+        fn an_unused_directory_is_refused_exactly_if_a_cut_of_its_text_has_data(
+            parts in prop::collection::vec(prop::sample::select(NAME_PARTS), 1..6),
+            cut in any::<prop::sample::Index>(),
+            key in prop::sample::select(&["dataDir", "dataLogDir"][..]),
+            file in prop::sample::select(&["log.1", "snapshot.0", "lock"][..]),
+            own_file in prop::sample::select(&["", "myid", "version-2/lock"][..]),
+            has_mark in any::<bool>(),
+        ) {
+            let (before, after) = parts.split_at(cut.index(parts.len()));
+            let (prefix, name) = (format!("d{}", before.concat()), format!("d{}", parts.concat()));
+            // Without a byte order mark, each byte of the file is a character of the path.
+            let on_disk = |text: &str| match has_mark {
+                true => text.to_owned(),
+                false => text.bytes().map(char::from).collect(),
+            };
+            let mut files = vec![format!("{}/version-2/{file}", on_disk(&prefix))];
+            if !own_file.is_empty() {
+                files.push(format!("{}/{own_file}", on_disk(&name)));
+            }
+            let mark = if has_mark { "\u{feff}" } else { "" };
+            let text = format!("{mark}\ndataDir=@/other\n{key}=@/{name}");
+
+            let is_cut = !after[0].starts_with(['a', 'Z', '7', 'é', '数', '-', '_', '.', '/']);
+            let is_refused = is_cut && file != "lock" && own_file != "version-2/lock";
+            match check_with_files(&text, &files) {
+                Ok(corrections) => prop_assert!(!is_refused && corrections.is_empty()),
+                Err(error) => prop_assert!(is_refused, "{error}"),
+            }
         }
     }
 
