@@ -72,6 +72,8 @@ pub(crate) struct ServerDriver {
     pub(crate) audit: Option<AuditLog>,
     /// The other servers, if this server is in an ensemble.
     pub(crate) peers: Option<(Arc<PeerContext>, PeerReceivers)>,
+    /// The memory in the configuration, before the start has fitted it to the process.
+    pub(crate) memory_bytes_max: usize,
 }
 
 impl ServerDriver {
@@ -91,6 +93,7 @@ impl ServerDriver {
             mut from_storage,
             audit,
             peers,
+            memory_bytes_max,
         } = self;
         let clock = server.clock;
         let stop = server.stop.clone();
@@ -102,7 +105,7 @@ impl ServerDriver {
             None => (None, PeerReceivers::for_standalone()),
         };
         let dispatcher = EffectDispatcher::new(Arc::clone(&server), storage, audit, ensemble);
-        let mut state = LoopState::new(core, server, dispatcher);
+        let mut state = LoopState::new(core, server, dispatcher, memory_bytes_max);
         let mut stop = pin!(stop.cancelled());
         let mut waiting = Vec::with_capacity(MESSAGES_PER_ITERATION);
         // On a single-threaded runtime, connections and links can run only while the loop yields.
@@ -215,11 +218,16 @@ struct LoopState {
 }
 
 impl LoopState {
-    fn new(core: Core, server: Arc<ServerContext>, dispatcher: EffectDispatcher) -> Self {
+    fn new(
+        core: Core,
+        server: Arc<ServerContext>,
+        dispatcher: EffectDispatcher,
+        memory_bytes_max: usize,
+    ) -> Self {
         Self {
             recorder: StatsRecorder::new(Arc::clone(&server), core.state()),
-            resident_sampler: ResidentSampler::new(&server.config.core.memory),
-            limit_follower: LimitFollower::new(&server.config.core.memory),
+            resident_sampler: ResidentSampler::new(memory_bytes_max),
+            limit_follower: LimitFollower::new(&server.config.core.memory, memory_bytes_max),
             core,
             server,
             dispatcher,

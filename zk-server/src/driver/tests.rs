@@ -51,6 +51,7 @@ async fn standalone_driver(clock: ServerClock) -> ServerDriver {
         from_storage,
         audit: None,
         peers: None,
+        memory_bytes_max: usize::MAX,
     }
 }
 

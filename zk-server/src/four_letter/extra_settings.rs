@@ -13,7 +13,7 @@ use zk_survey::EXTRA_SETTING_PREFIX;
 use crate::clock::wall_ms;
 use crate::config::Config;
 use crate::context::ServerContext;
-use crate::metrics::memory_limit_bytes;
+use crate::limits::process_limit::memory_limit_bytes;
 
 #[derive(Default)]
 struct SettingLines(String);

@@ -54,6 +54,8 @@ pub(crate) struct InstanceEnvironment {
     pub(crate) clock: ServerClock,
     pub(crate) status: watch::Sender<ServerStatus>,
     pub(crate) security: Arc<Security>,
+    /// The memory in the configuration. An embedded server can have only a part of its process.
+    pub(crate) memory_bytes_max: usize,
     /// Cancelled to stop the server for good.
     pub(crate) stop: CancellationToken,
 }
@@ -90,6 +92,8 @@ impl ServerInstance {
         let (clock, file_system) = (environment.clock, Arc::clone(&environment.file_system));
         let stats = Arc::new(ServerStats::default());
         let start_stats = Arc::clone(&stats);
+        // After a restore, `config` is fitted to the limit of an earlier time.
+        config.core.memory.memory_bytes = environment.memory_bytes_max;
         fit_to_process(&mut config.core.memory);
         let recovery = tokio::task::spawn_blocking(move || {
             let opened =
@@ -162,6 +166,7 @@ impl ServerInstance {
             from_storage,
             audit,
             peers,
+            memory_bytes_max: environment.memory_bytes_max,
         };
         Ok(Self {
             server,

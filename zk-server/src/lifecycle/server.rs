@@ -122,6 +122,7 @@ impl ServerBuilder {
             file_system: self.file_system,
             clock: ServerClock::start(),
             status: watch::Sender::default(),
+            memory_bytes_max: self.config.core.memory.memory_bytes,
             stop: CancellationToken::new(),
         };
         let instance =

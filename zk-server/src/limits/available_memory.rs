@@ -9,7 +9,8 @@ use tracing::{error, info};
 use zk_server_core::MemoryPlan;
 use zk_server_core::tree::Tree;
 
-use crate::metrics::{memory_limit_bytes, resident_bytes};
+use super::process_limit::memory_limit_bytes;
+use crate::metrics::resident_bytes;
 
 /// A loaded tree causes a warning from this part of its limit on, as in `zk doctor`.
 const TREE_WARNING_PERCENT: u64 = 70;
@@ -29,9 +30,10 @@ pub(crate) struct ResidentSampler {
 }
 
 impl ResidentSampler {
-    /// Takes no samples if the plan has only a part of the process, as in an embedded server.
-    pub(crate) fn new(plan: &MemoryPlan) -> Self {
-        let process_bytes = memory_limit_bytes().filter(|&bytes| bytes == plan.memory_bytes as u64);
+    /// Takes no samples if `configured_bytes` is only a part of the process, as in an embedded
+    /// server.
+    pub(crate) fn new(configured_bytes: usize) -> Self {
+        let process_bytes = memory_limit_bytes().filter(|&bytes| bytes <= configured_bytes as u64);
         let bytes_min = process_bytes.map_or(u64::MAX, |bytes| bytes / 16);
         // The replay of the log may have built a large tree, and deleted it.
         let has_been_large = resident_bytes().is_some_and(|bytes| bytes >= bytes_min);
@@ -54,35 +56,45 @@ impl ResidentSampler {
 /// Follows the limit of the process, which Docker, systemd and Kubernetes can change.
 #[derive(Debug)]
 pub(crate) struct LimitFollower {
-    /// `None` if the plan has only a part of the process, as in an embedded server.
-    memory_bytes: Option<u64>,
+    /// The memory in the configuration, which is a limit too.
+    configured_bytes: usize,
+    memory_bytes: usize,
     next_check_at: Duration,
 }
 
 impl LimitFollower {
-    pub(crate) fn new(plan: &MemoryPlan) -> Self {
+    pub(crate) const fn new(plan: &MemoryPlan, configured_bytes: usize) -> Self {
         Self {
-            memory_bytes: memory_limit_bytes().filter(|&bytes| bytes == plan.memory_bytes as u64),
+            configured_bytes,
+            memory_bytes: plan.memory_bytes,
             next_check_at: Duration::ZERO,
         }
     }
 
     /// Returns the limit if it has changed.
     pub(crate) fn check_if_due(&mut self, now: Duration) -> Option<usize> {
-        let old_bytes = self.memory_bytes.filter(|_| now >= self.next_check_at)?;
+        if now < self.next_check_at {
+            return None;
+        }
         self.next_check_at = now + LIMIT_INTERVAL;
-        let memory_bytes = memory_limit_bytes().filter(|&bytes| bytes != old_bytes)?;
+        let memory_bytes = limit_to_process(self.configured_bytes);
+        let old_bytes = std::mem::replace(&mut self.memory_bytes, memory_bytes);
+        if memory_bytes == old_bytes {
+            return None;
+        }
         info!(old_bytes, memory_bytes, "the memory limit has changed");
-        self.memory_bytes = Some(memory_bytes);
-        memory_bytes.try_into().ok()
+        Some(memory_bytes)
     }
 }
 
 /// Reduces the plan to the memory that this process may use.
 pub(crate) fn fit_to_process(plan: &mut MemoryPlan) {
-    if let Some(bytes) = memory_limit_bytes().and_then(|bytes| bytes.try_into().ok()) {
-        plan.memory_bytes = plan.memory_bytes.min(bytes);
-    }
+    plan.memory_bytes = limit_to_process(plan.memory_bytes);
+}
+
+fn limit_to_process(bytes: usize) -> usize {
+    let process_bytes = memory_limit_bytes().and_then(|limit| limit.try_into().ok());
+    process_bytes.map_or(bytes, |limit| bytes.min(limit))
 }
 
 /// Returns a warning if the tree is near its limit, or above it.

@@ -5,4 +5,5 @@ pub(crate) mod fair_mutex;
 pub(crate) mod log_limit;
 pub(crate) mod memory;
 pub(crate) mod open_files;
+pub(crate) mod process_limit;
 pub(crate) mod slots;

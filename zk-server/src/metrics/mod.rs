@@ -28,7 +28,7 @@ use crate::stats::{Distribution, KeyedDistributions, ServerStats};
 
 pub(crate) use exporter::{listen, serve};
 pub(crate) use mntr::mntr_values;
-pub(crate) use process::{memory_limit_bytes, resident_bytes, unused_memory_bytes};
+pub(crate) use process::{resident_bytes, unused_memory_bytes};
 pub(crate) use view::MetricsSnapshot;
 use view::QuotaTotals;
 

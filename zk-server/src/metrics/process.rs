@@ -1,6 +1,8 @@
 //! Resources of this process, as the operating system reports them.
 
-use sysinfo::{MemoryRefreshKind, ProcessRefreshKind, ProcessesToUpdate, System, get_current_pid};
+use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System, get_current_pid};
+
+use crate::limits::process_limit::memory_limit_bytes;
 
 /// Resources of the process. A value is `None` where the system does not report it.
 #[derive(Debug, Default, Clone, Copy)]
@@ -28,14 +30,12 @@ impl ProcessStats {
     fn read_blocking() -> Option<Self> {
         let pid = get_current_pid().ok()?;
         let mut system = System::new().ok()?;
-        system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
         let kind = ProcessRefreshKind::nothing()
             .with_cpu()
             .with_memory()
             .with_tasks();
         system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, kind);
         let process = system.process(pid)?;
-        let limits = process.cgroup_limits();
         #[expect(clippy::cast_precision_loss, reason = "milliseconds of this process")]
         let cpu_seconds = process.accumulated_cpu_time() as f64 / 1000.0;
         Some(Self {
@@ -44,24 +44,11 @@ impl ProcessStats {
             cpu_seconds: Some(cpu_seconds),
             resident_bytes: Some(process.memory()),
             virtual_bytes: Some(process.virtual_memory()),
-            memory_bytes_max: Some(
-                limits.map_or(system.total_memory(), |limits| limits.total_memory),
-            ),
+            memory_bytes_max: memory_limit_bytes(),
             threads: process.tasks().map(|tasks| tasks.len()),
             started_seconds: Some(process.start_time()),
         })
     }
-}
-
-/// The memory that this process may use now. This is much cheaper than [`ProcessStats::read`].
-pub(crate) fn memory_limit_bytes() -> Option<u64> {
-    let pid = get_current_pid().ok()?;
-    let mut system = System::new().ok()?;
-    system.refresh_memory_specifics(MemoryRefreshKind::nothing().with_ram());
-    let kind = ProcessRefreshKind::nothing().without_tasks();
-    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, kind);
-    let limits = system.process(pid)?.cgroup_limits();
-    Some(limits.map_or(system.total_memory(), |limits| limits.total_memory))
 }
 
 /// The memory that this process may use and does not use yet. This function blocks.
@@ -80,5 +67,6 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     let mut system = System::new().ok()?;
     let kind = ProcessRefreshKind::nothing().with_memory().without_tasks();
     system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, kind);
-    Some(system.process(pid)?.memory())
+    // `sysinfo` reports a failed read as 0 bytes.
+    Some(system.process(pid)?.memory()).filter(|&bytes| bytes > 0)
 }
