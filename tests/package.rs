@@ -178,7 +178,8 @@ fn check_new_installation(system: &DebianSystem) {
         systemctl start zk-server",
     );
     assert!(printed.contains("wait 40s"), "{printed}");
-    assert_eq!(system.run("zk get /a"), "hello\n");
+    let get = "zk-server alive /etc/zk-server/zoo.cfg; zk --waitforconnection --timeout 2m get /a";
+    assert_eq!(system.run(get), "hello\n");
     // A member starts without a quorum.
     system.run(
         "printf 'server.%s=127.0.0.%s:2888:3888\\n' 1 1 2 2 3 3 >>/etc/zk-server/zoo.cfg

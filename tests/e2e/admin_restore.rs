@@ -16,6 +16,8 @@ use crate::common::{WAIT_MAX, connect, create_persistent, run_command, wait_for_
 
 pub(super) const SUPER_USER: &str = "-HAuthorization: digest super:golden";
 const RATE_LIMIT_KEY: &str = "admin.rateLimiterIntervalInMS";
+/// No client relies on a lock, so the tests skip the wait.
+const NO_DELAY: &str = "start_delay_ms=0";
 
 /// Calls an admin command, and returns the status and the body.
 pub(super) fn curl(ensemble: &Ensemble, sid: u8, command: &str, args: &[&str]) -> (u16, String) {
@@ -45,14 +47,19 @@ fn upload(ensemble: &Ensemble, sid: u8, file: &str) -> (u16, String) {
     curl(
         ensemble,
         sid,
-        "restore",
+        &format!("restore?{NO_DELAY}"),
         &[SUPER_USER, "--data-binary", file],
     )
 }
 
 fn upload_with_ticket(ensemble: &Ensemble, sid: u8, ticket: &str) -> (u16, String) {
     let args = [SUPER_USER, "--data-binary", "@backup.zk"];
-    curl(ensemble, sid, &format!("restore?ticket={ticket}"), &args)
+    curl(
+        ensemble,
+        sid,
+        &format!("restore?{NO_DELAY}&ticket={ticket}"),
+        &args,
+    )
 }
 
 /// Restores the members with one ticket, and returns it.
@@ -118,7 +125,8 @@ fn members_are_restored_one_after_the_other_and_keep_their_old_files() {
     let installed_at = zk_server::backup::clock_epoch();
     let mut ensemble = start_with_backup(settings);
     prepare_curl(&mut ensemble);
-    let mut page = GuidePage::read("docs/operators/restoring-over-http.md");
+    let mut page = GuidePage::read("docs/operators/restoring-over-http.md")
+        .replace("restore?", &format!("restore?{NO_DELAY}&"));
     page.follow("Restore an ensemble", &mut ensemble);
     let epoch = assert_restored(&mut ensemble, &[1, 2, 3], 1);
     assert!(

@@ -1,6 +1,7 @@
 //! The procedures of `docs/operators/backup-and-restore.md` work as the page shows them.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use zk_proto::{CreateMode, Zxid};
@@ -10,7 +11,10 @@ use zk_tests::{
 };
 
 use super::securing::{give_files_to, prepare_curl};
-use crate::common::{SESSION_TIMEOUT, WAIT_MAX, connect, create_persistent};
+use crate::common::{SESSION_TIMEOUT, WAIT_MAX, connect, create_persistent, wait_for_value};
+
+const RESTORE_OPTIONS: &str = "zoo.cfg --overwrite";
+const RESTORE_OPTIONS_WITHOUT_DELAY: &str = "zoo.cfg --overwrite --start-delay 0";
 
 fn ensemble_settings() -> EnsembleSettings {
     EnsembleSettings::new(&[ServerKind::Ours; 3])
@@ -34,7 +38,7 @@ fn start_with_data(settings: &EnsembleSettings) -> (Ensemble, GuidePage) {
 /// Follows the section "Restore". No client relies on a lock, so the test skips the wait.
 pub(super) fn restore(ensemble: &mut Ensemble) {
     read_page()
-        .replace("sleep 40", "true")
+        .replace(RESTORE_OPTIONS, RESTORE_OPTIONS_WITHOUT_DELAY)
         .follow("Restore", ensemble);
     ensemble.wait_until_all_serve(WAIT_MAX);
 }
@@ -111,6 +115,32 @@ fn a_restore_expires_old_sessions_and_keeps_fencing_tokens_growing() {
 }
 
 #[test]
+fn members_wait_after_a_restore_and_an_empty_majority_waits_with_them() {
+    // An empty candidate waits 10 s for a silent voter.
+    const DELAY: Duration = Duration::from_secs(13);
+    let (mut ensemble, mut page) = start_with_data(&ensemble_settings());
+    page.follow("Back up", &mut ensemble);
+    let backup = ensemble.directory().join("backup.zk");
+    ensemble.kill_each(&[1, 2, 3]);
+    let before_restore = Instant::now();
+    let restore = format!(
+        "ssh zk1 zk restore {} --config /etc/zk-server/zoo.cfg --overwrite --start-delay {DELAY:?}",
+        backup.display()
+    );
+    page.run(&restore, &mut ensemble);
+    ensemble.spawn(1);
+    let has_started = || ensemble.output(1).contains("after the restore");
+    wait_for_value("the start", &true, has_started);
+    for sid in [2, 3] {
+        ensemble.wipe_data(sid);
+        ensemble.spawn(sid);
+    }
+    ensemble.wait_until_serving(&[2, 3], DELAY + WAIT_MAX);
+    assert!(before_restore.elapsed() >= DELAY);
+    assert!(tree_of(&ensemble, 2).contains_key("/app/key"));
+}
+
+#[test]
 fn a_restored_copy_has_its_own_members_and_repairs_an_empty_one() {
     let settings = ensemble_settings();
     let (mut original, mut page) = start_with_data(&settings);
@@ -171,7 +201,7 @@ fn the_last_member_serves_alone_and_grows_to_three() {
     let new_host = format!("{}$id", survivor.strip_suffix('3').unwrap());
     let printed = page
         .replace("zk$id", &new_host)
-        .replace("sleep 40", "true")
+        .replace(RESTORE_OPTIONS, RESTORE_OPTIONS_WITHOUT_DELAY)
         .follow("Recover from the loss of a majority", &mut ensemble);
     assert!(printed.ends_with("loss of the quorum: 1\n"), "{printed}");
     for sid in [3, 4, 5] {

@@ -127,7 +127,7 @@ fn start_restored(settings: &EnsembleSettings, backup: &Path) -> Ensemble {
         .unwrap();
         let mut command = Command::new(binary_path("zk"));
         command
-            .arg("restore")
+            .args(["restore", "--start-delay", "0"])
             .arg(backup)
             .arg("--config")
             .arg(config);

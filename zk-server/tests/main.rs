@@ -23,4 +23,5 @@ mod roles;
 mod security;
 #[cfg(target_os = "linux")] // Other systems have only one loopback address.
 mod slots;
+mod start_delay;
 mod stop;

@@ -30,6 +30,9 @@ pub struct CoreConfig {
     pub session_timeout_min: Duration,
     /// Longest session timeout. The server lowers a longer request to it.
     pub session_timeout_max: Duration,
+    /// How long after its start the server refuses clients, and neither votes, leads nor follows.
+    /// After a restore, the sessions of the old history end in this time (ADR 20).
+    pub start_delay: Duration,
     /// The limits on what clients can make the core retain or do.
     pub limits: Limits,
     /// The memory of the tree, the clients, the buffers and the snapshots.
@@ -218,6 +221,7 @@ impl Default for CoreConfig {
             tick,
             session_timeout_min: tick * 2,
             session_timeout_max: tick * 20,
+            start_delay: Duration::ZERO,
             limits: Limits::default(),
             memory: MemoryPlan::default(),
             turn_steps: TURN_STEPS,

@@ -220,6 +220,11 @@ impl<'a> LockedDirectories<'a> {
 }
 
 impl<O: RecoveryObserver> LoadedServer<O> {
+    /// Sets [`CoreConfig::start_delay`].
+    pub const fn set_start_delay(&mut self, delay: Duration) {
+        self.core_config.start_delay = delay;
+    }
+
     /// Builds the core. If the database is empty, this writes a first snapshot, because the next
     /// start rejects a log without a snapshot.
     ///

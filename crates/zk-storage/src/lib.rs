@@ -65,6 +65,7 @@ pub use recovery::gap_evidence::{GapEvidence, TxnLink};
 pub use recovery::{RecoveredFrom, RecoveryReport, RecoverySink, SkippedSnapshot, TornTail};
 pub use replication::epochs::{EpochFiles, Epochs};
 pub use replication::history::{HistoryReader, LogDiff, TxnCursor};
+pub use restore::start_delay::StartDelay;
 pub use restore::stored_history::{ReplacedCopy, RestorePoint, StoredHistory, StoredHistoryError};
 pub use restore::target::RestoreTarget;
 pub use snapshot::{

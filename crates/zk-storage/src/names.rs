@@ -37,6 +37,8 @@ const LOG_PREFIX: &str = "log.";
 const SNAPSHOT_PREFIX: &str = "snapshot.";
 const PARTIAL_PREFIX: &str = "partial.";
 const REMOVED_PREFIX: &str = "removed.";
+/// See [`crate::restore::start_delay`].
+const START_DELAY_PREFIX: &str = "start-delay.";
 /// A quarantined copy adds this to the name of a file that no restore may read.
 pub(crate) const HIDDEN_SUFFIX: &str = "~";
 
@@ -103,7 +105,11 @@ pub(crate) fn partial_snapshot_name(zxid: Zxid) -> String {
     format!("{PARTIAL_PREFIX}{}", snapshot_name(zxid))
 }
 
-/// A log or snapshot, with the zxid in its name.
+pub(crate) fn start_delay_name(first: Zxid) -> String {
+    format!("{START_DELAY_PREFIX}{:x}", first.0)
+}
+
+/// A file with a zxid in its name, such as a log or a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DataFile {
     pub(crate) zxid: Zxid,
@@ -119,6 +125,13 @@ pub(crate) fn list_logs(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<DataFile>
 /// The snapshots in `dir`, oldest first, including compressed ones.
 pub(crate) fn list_snapshots(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<DataFile>, IoError> {
     list_data_files(fs, dir, parse_snapshot_name)
+}
+
+/// The start delays in `dir`, oldest first.
+pub(crate) fn list_start_delays(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<DataFile>, IoError> {
+    list_data_files(fs, dir, |name| {
+        parse_zxid(name.strip_prefix(START_DELAY_PREFIX)?)
+    })
 }
 
 /// The logs and snapshots in `dir` whose names end with [`HIDDEN_SUFFIX`], oldest first.

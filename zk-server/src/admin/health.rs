@@ -39,7 +39,8 @@ pub(super) async fn is_ready(
     } else {
         (
             StatusCode::SERVICE_UNAVAILABLE,
-            "the server does not serve clients: it has no leader, or it is stopping\n",
+            "the server does not serve clients: it has no leader, waits after a restore, or is \
+             stopping\n",
         )
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::Query;
@@ -29,6 +30,7 @@ use crate::config::Config;
 use crate::context::ServerContext;
 use crate::http;
 use crate::lifecycle::restore::{RestoreRequest, check_extended_types};
+use crate::stats::to_millis;
 
 /// The options in the URL.
 #[derive(Debug, Clone, Copy)]
@@ -36,6 +38,8 @@ struct RestoreOptions {
     /// `None` if this server issues the ticket.
     ticket: Option<RestoreTicket>,
     allows_inconsistent: bool,
+    /// `None` for the delay that the old sessions need.
+    start_delay: Option<Duration>,
 }
 
 impl RestoreOptions {
@@ -54,8 +58,15 @@ impl RestoreOptions {
             Some(text) => Some(text.parse().map_err(bad_request)?),
         };
         let allow_inconsistent = query.get("allow_inconsistent");
+        let start_delay_ms = query.get("start_delay_ms").map(|text| text.parse::<u32>());
+        let start_delay_ms = start_delay_ms.transpose().map_err(|error| {
+            bad_request(format!(
+                "start_delay_ms is no number of milliseconds: {error}"
+            ))
+        })?;
         Ok(Self {
             ticket,
+            start_delay: start_delay_ms.map(|ms| Duration::from_millis(ms.into())),
             allows_inconsistent: allow_inconsistent.is_some_and(|value| value == "true"),
         })
     }
@@ -126,21 +137,28 @@ impl RestoreCommand {
         let ticket = obtain_ticket(server, caller, &backup, options.ticket).await?;
         let zxid = backup.zxid();
         warn!(%peer, %zxid, %ticket, "restarting to restore an uploaded snapshot");
-        self.submit(backup, ticket).await?;
+        let start_delay = self.submit(backup, ticket, options.start_delay).await?;
         let fields = json!({
             "last_zxid": zxid.0,
             "cluster_id": ticket.id.to_string(),
             "ticket": ticket.to_string(),
+            "start_delay_ms": to_millis(start_delay),
         });
         Ok(success_response("restore", &fields))
     }
 
-    /// Waits until the backup is on disk and the server has started on it.
-    async fn submit(&self, backup: Backup, ticket: RestoreTicket) -> Result<(), AdminError> {
+    /// Waits until the backup is on disk and the server has started on it. Returns the start delay.
+    async fn submit(
+        &self,
+        backup: Backup,
+        ticket: RestoreTicket,
+        start_delay: Option<Duration>,
+    ) -> Result<Duration, AdminError> {
         let (reply, written) = oneshot::channel();
         let request = RestoreRequest {
             backup,
             ticket,
+            start_delay,
             reply,
         };
         self.requests

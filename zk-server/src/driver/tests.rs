@@ -29,7 +29,7 @@ async fn standalone_driver(clock: ServerClock) -> ServerDriver {
         let (config, stats) = (config.clone(), Arc::clone(&stats));
         spawn_blocking(move || recovery::recover_server(&config, disk, clock, &stats))
     };
-    let opened = opening.await.unwrap().unwrap();
+    let (opened, _) = opening.await.unwrap().unwrap();
     let (to_loop, from_storage) = mpsc::unbounded_channel();
     let (storage, _) = StorageThread::start(opened.storage, &config, &stats, &to_loop).unwrap();
     let (to_core, messages) = mpsc::channel(MESSAGES_WAITING_MAX);

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::field::display;
 use tracing::{info, warn};
-use zk_storage::FileSystem;
+use zk_storage::{FileSystem, StartDelay};
 
 #[cfg(feature = "console")]
 use crate::admin::console::console_routes;
@@ -29,9 +29,9 @@ use crate::config::Config;
 use crate::context::ServerContext;
 use crate::driver::ServerDriver;
 use crate::error::ServerError;
-use crate::lifecycle::recovery;
 use crate::lifecycle::restore::RestoreRequest;
 use crate::lifecycle::status::ServerStatus;
+use crate::lifecycle::{recovery, start_delay};
 use crate::limits::available_memory::{fit_to_process, report_low_memory};
 use crate::messages::{MESSAGES_WAITING_MAX, QUERIES_WAITING_MAX};
 use crate::metrics;
@@ -74,6 +74,7 @@ pub(crate) struct ServerInstance {
     pub(crate) local_addrs: [Option<SocketAddr>; 2],
     pub(crate) metrics_addr: Option<SocketAddr>,
     driver: ServerDriver,
+    start_delay: Option<StartDelay>,
     listeners: [BoundClientPort; 2],
     /// The tasks that accept and serve client connections.
     connections: TaskTracker,
@@ -101,7 +102,7 @@ impl ServerInstance {
             let disk_monitor = DiskMonitor::open(&config, file_system);
             Ok::<_, ServerError>((config, disk_monitor, opened))
         });
-        let (config, disk_monitor, opened) = tokio::select! {
+        let (config, disk_monitor, (opened, start_delay)) = tokio::select! {
             result = recovery => result.map_err(|_| ServerError::UnexpectedExit("the start"))??,
             never = report_low_memory() => match never {},
         };
@@ -173,6 +174,7 @@ impl ServerInstance {
             local_addrs,
             metrics_addr,
             driver,
+            start_delay,
             listeners,
             connections: TaskTracker::new(),
             storage_thread,
@@ -195,8 +197,14 @@ impl ServerInstance {
         restores: &mut mpsc::Receiver<RestoreRequest>,
     ) -> Result<InstanceEnd, ServerError> {
         let server = self.server;
-        log_start(&server, self.local_addrs);
         let connections = self.connections;
+        match self.start_delay {
+            Some(delay) => {
+                let server = Arc::clone(&server);
+                connections.spawn(log_start_after(delay, server, self.local_addrs));
+            }
+            None => log_start(&server, self.local_addrs),
+        }
         let accepting = accept_clients(self.listeners, Arc::clone(&server), connections.clone());
         let mut accepting = connections.spawn(accepting);
         connections.spawn(warn_about_loopback(Arc::clone(&server)));
@@ -244,6 +252,16 @@ impl ServerInstance {
         }
         let config = current_config(&server, self.metrics_addr);
         Ok(InstanceEnd::Restore(Box::new(request), Box::new(config)))
+    }
+}
+
+async fn log_start_after(
+    delay: StartDelay,
+    server: Arc<ServerContext>,
+    local_addrs: [Option<SocketAddr>; 2],
+) {
+    if start_delay::wait_for_end(delay, &server.stop).await {
+        log_start(&server, local_addrs);
     }
 }
 

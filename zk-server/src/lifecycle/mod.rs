@@ -6,6 +6,7 @@ pub(crate) mod local_ensemble;
 pub(crate) mod recovery;
 pub(crate) mod restore;
 pub(crate) mod server;
+pub(crate) mod start_delay;
 pub(crate) mod status;
 pub(crate) mod supervisor;
 

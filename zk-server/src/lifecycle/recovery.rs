@@ -12,9 +12,12 @@ use tokio::runtime::Handle;
 use tracing::{info, warn};
 use zk_proto::{TxnRecord, Zxid};
 use zk_startup::{
-    Config, LoadedServer, LockedDirectories, RecoveryObserver, StartEntropy, StartedServer,
+    Config, DataError, LoadedServer, LockedDirectories, RecoveryObserver, StartEntropy,
+    StartedServer,
 };
-use zk_storage::{FileSystem, RecoveredFrom, RecoveryReport, SnapshotTrailer};
+use zk_storage::{
+    FileSystem, RecoverError, RecoveredFrom, RecoveryReport, SnapshotTrailer, StartDelay,
+};
 
 use crate::clock::ServerClock;
 use crate::error::ServerError;
@@ -28,15 +31,16 @@ const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of items between two checks whether a progress message is due.
 const ITEMS_PER_CLOCK_CHECK: u64 = 1 << 16;
 
-/// Opens the directories, and builds a core from their content. This function blocks.
+/// Opens the directories, and builds a core from their content. Also returns the delay of a
+/// restore, which that core observes. This function blocks.
 pub(crate) fn recover_server(
     config: &Config,
     file_system: Arc<dyn FileSystem>,
     clock: ServerClock,
     stats: &ServerStats,
-) -> Result<StartedServer<RecoveryProgress>, ServerError> {
+) -> Result<(StartedServer<RecoveryProgress>, Option<StartDelay>), ServerError> {
     let start = Instant::now();
-    let directories = LockedDirectories::open(config, file_system)?;
+    let directories = LockedDirectories::open(config, Arc::clone(&file_system))?;
     // Apache's server ignores the lock on the directories. If such a server is still running, it
     // holds the client port, and this call fails. Otherwise recovery would settle the end of the
     // log while that server writes to it, and the writes would be lost.
@@ -54,9 +58,15 @@ pub(crate) fn recover_server(
         let voters = membership.ensemble.participants().map(|(id, _)| id);
         member.settings.awaited_voters = voters.filter(|&id| id != membership.id).collect();
     }
+    let (last_zxid, timeout_max) = (loaded.report.last_zxid, config.core.session_timeout_max);
+    let delay = StartDelay::read(file_system, &config.data_dir, last_zxid, timeout_max);
+    let delay = delay.map_err(|error| DataError::from(RecoverError::from(error)))?;
+    if let Some(delay) = &delay {
+        loaded.set_start_delay(delay.remaining());
+    }
     let started = loaded.start(clock.now())?;
     stats.startup.total_time.add(to_millis(start.elapsed()));
-    Ok(started)
+    Ok((started, delay))
 }
 
 /// Logs the progress of a long recovery.

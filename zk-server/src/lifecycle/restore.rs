@@ -8,13 +8,14 @@
 //! bytes differs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 use zk_proto::EphemeralOwner;
 use zk_startup::{DataError, storage_config};
 use zk_storage::{FileSystem, OpenError, RestoreTarget};
 
-use crate::backup::{Backup, BackupError, RestoreTicket};
+use crate::backup::{Backup, BackupError, RestoreTicket, default_start_delay};
 use crate::config::Config;
 
 /// Why a checked backup was not written.
@@ -31,21 +32,29 @@ pub(crate) enum RestoreWriteError {
 pub(crate) struct RestoreRequest {
     pub(crate) backup: Backup,
     pub(crate) ticket: RestoreTicket,
-    /// Receives the result when the next instance runs.
-    pub(crate) reply: oneshot::Sender<Result<(), RestoreWriteError>>,
+    /// `None` for the delay that the old sessions need.
+    pub(crate) start_delay: Option<Duration>,
+    /// Receives the result of [`write_backup`] when the next instance runs.
+    pub(crate) reply: oneshot::Sender<Result<Duration, RestoreWriteError>>,
 }
 
-/// Quarantines the old files and writes `backup`. No instance may run. This function blocks.
+/// Quarantines the old files, writes `backup`, and returns the start delay. No instance may run.
+/// This function blocks.
 pub(crate) fn write_backup(
     backup: Backup,
     ticket: RestoreTicket,
+    start_delay: Option<Duration>,
     config: &Config,
     file_system: Arc<dyn FileSystem>,
-) -> Result<(), RestoreWriteError> {
-    let mut config = storage_config(config);
-    config.datadir_autocreate = true;
-    backup.restore_with_ticket(RestoreTarget::open(file_system, config)?, ticket)?;
-    Ok(())
+) -> Result<Duration, RestoreWriteError> {
+    let mut storage = storage_config(config);
+    storage.datadir_autocreate = true;
+    let target = RestoreTarget::open(file_system, storage)?;
+    let timeout_max = config.core.session_timeout_max;
+    let default_delay = || default_start_delay(&config.data_dir, &config.data_log_dir, timeout_max);
+    let start_delay = start_delay.unwrap_or_else(default_delay);
+    backup.restore_with_ticket(target.with_start_delay(start_delay), ticket)?;
+    Ok(start_delay)
 }
 
 /// Fails if a server with this configuration would refuse to start on `backup`.

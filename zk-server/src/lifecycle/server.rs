@@ -103,6 +103,7 @@ impl ServerBuilder {
 
     /// Recovers the state from disk, then listens for clients. A standalone server serves clients
     /// when this returns. A member of an ensemble serves them once it leads or follows a leader.
+    /// After a restore, both first wait for the old sessions to end.
     ///
     /// # Errors
     /// [`ServerError`] if a store or a directory cannot be used, the data cannot be read

@@ -58,17 +58,20 @@ impl Supervisor {
         let RestoreRequest {
             backup,
             ticket,
+            start_delay,
             reply,
         } = request;
         let clock = self.environment.clock;
         let (start, file_system) = (clock.elapsed(), Arc::clone(&self.environment.file_system));
-        let written =
-            spawn_blocking(move || (write_backup(backup, ticket, &config, file_system), config));
+        let written = spawn_blocking(move || {
+            let written = write_backup(backup, ticket, start_delay, &config, file_system);
+            (written, config)
+        });
         let (written, mut config) = written
             .await
             .map_err(|_| ServerError::UnexpectedExit("the restore"))?;
         match &written {
-            Ok(()) => info!(history = %ticket.id, "restored the uploaded snapshot"),
+            Ok(_) => info!(history = %ticket.id, "restored the uploaded snapshot"),
             Err(error) => error!(%error, "cannot write the uploaded snapshot"),
         }
         // If the operator has moved the files away, a failed write must not lead to an empty tree.

@@ -14,7 +14,7 @@ use std::{env, fs};
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use tokio::time::{Instant, sleep};
 use zk_client::{ClientBuilder, ClientConfig};
-use zk_startup::backup::longest_session_timeout;
+use zk_startup::backup::default_start_delay;
 use zk_startup::config::DigestAlgorithm;
 use zk_storage::StorageConfig;
 
@@ -160,17 +160,16 @@ impl ChartPod {
         }
         let backup = self.files.backup_path();
         io::copy(&mut io::stdin(), &mut fs::File::create(&backup)?)?;
-        let session_timeout = longest_session_timeout(&self.files.data_dir, &self.files.log_dir);
+        let timeout_ms = self.files.read_chart_setting("maxSessionTimeout")?;
+        let timeout_ms = timeout_ms.and_then(|text| text.parse().ok());
+        let timeout_max = Duration::from_millis(timeout_ms.unwrap_or(DEFAULT_SESSION_TIMEOUT_MS));
+        let wait = default_start_delay(&self.files.data_dir, &self.files.log_dir, timeout_max);
         let storage = StorageConfig {
             data_log_dir: self.files.log_dir.clone(),
             ..StorageConfig::new(&self.files.data_dir)
         };
         restore_first_member(&self.options, &backup, storage)?;
 
-        let timeout_ms = self.files.read_chart_setting("maxSessionTimeout")?;
-        let timeout_ms = timeout_ms.and_then(|text| text.parse().ok());
-        let timeout_max = Duration::from_millis(timeout_ms.unwrap_or(DEFAULT_SESSION_TIMEOUT_MS));
-        let wait = session_timeout.unwrap_or(timeout_max).min(timeout_max);
         let reason = "clients of the old ensemble may still rely on their locks";
         print_notice(
             self.options.json,

@@ -12,7 +12,7 @@ use serde_json::json;
 use zk_proto::Zxid;
 use zk_startup::Config;
 use zk_startup::backup::{
-    Backup, BackupError, RestoreTicket, clock_epoch, generate_cluster_id, longest_session_timeout,
+    Backup, BackupError, RestoreTicket, clock_epoch, default_start_delay, generate_cluster_id,
 };
 use zk_startup::config::ListenAddress;
 use zk_storage::{RealFileSystem, RestoreTarget, StorageConfig};
@@ -32,7 +32,7 @@ pub(super) fn restore(
     newest_source_zxid: Zxid,
 ) -> Result {
     // The text of a storage error already contains its cause.
-    let (target, timeout) = open_target(args).map_err(|error| anyhow!("{error}"))?;
+    let (target, start_delay) = open_target(args).map_err(|error| anyhow!("{error}"))?;
     let newest_zxid = target
         .newest_zxid()
         .map_err(BackupError::from)?
@@ -46,6 +46,7 @@ pub(super) fn restore(
         issue_ticket(options, &backup, known)?
     };
     let (source_zxid, ephemerals) = (backup.zxid(), backup.tree().ephemeral_count());
+    let target = target.with_start_delay(start_delay);
     let restore = || backup.restore_with_ticket(target, ticket);
     let first_zxid = with_spinner("writing the data directory", restore)?;
     print_notice(
@@ -53,7 +54,8 @@ pub(super) fn restore(
         format_args!(
             "restored the state at zxid {source_zxid} without its {ephemerals} ephemeral znodes; \
              the history continues at {first_zxid}. Restore all other members with --ticket \
-             before you start any member, and wait {timeout:?} for the old sessions to end"
+             before you start any member. The server will wait {start_delay:?} from now for the \
+             old sessions to end, and then serve clients"
         ),
     );
     Ok(Printer::new(options.json).print(&TextOrJson {
@@ -63,11 +65,13 @@ pub(super) fn restore(
             "cluster_id": ticket.id.to_string(),
             "source_zxid": HexId(source_zxid.0),
             "first_zxid": HexId(first_zxid.0),
+            "start_delay_ms": start_delay.as_millis(),
         }),
     })?)
 }
 
-/// Restores a member from which all others copy the data, so that they need no ticket.
+/// Restores a member from which all others copy the data, so that they need no ticket. The
+/// member gets no start delay, so the caller must wait before it lets the member start.
 pub(crate) fn restore_first_member(
     options: &GlobalOptions,
     backup_file: &Path,
@@ -84,7 +88,7 @@ pub(crate) fn restore_first_member(
     Ok(())
 }
 
-/// Also returns the longest session timeout in the data that the restore replaces.
+/// Also returns the start delay, which depends on the data that the restore replaces.
 fn open_target(args: &RestoreArgs) -> anyhow::Result<(RestoreTarget, Duration)> {
     let config = load_config(args.config.as_ref().expect("the command line has a target"))?;
     check_server_is_stopped(&config)?;
@@ -100,8 +104,8 @@ fn open_target(args: &RestoreArgs) -> anyhow::Result<(RestoreTarget, Duration)> 
         config.data_dir.display()
     );
     let timeout_max = config.core.session_timeout_max;
-    let timeout = longest_session_timeout(&config.data_dir, &config.data_log_dir);
-    Ok((target, timeout.unwrap_or(timeout_max).min(timeout_max)))
+    let default_delay = || default_start_delay(&config.data_dir, &config.data_log_dir, timeout_max);
+    Ok((target, args.start_delay.unwrap_or_else(default_delay)))
 }
 
 /// Apache's server ignores the lock on the directories, so only its ports show that it runs.

@@ -6,6 +6,7 @@ mod subtree;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use jiff::Timestamp;
@@ -16,7 +17,7 @@ use zk_storage::{RealFileSystem, StoredHistory};
 use crate::backup::{PendingFile, check_consistency, print_summary, with_spinner};
 use crate::error::{CliError, Result, print_notice, usage_error};
 use crate::options::GlobalOptions;
-use crate::parse::{parse_hex, parse_time, parse_znode_path};
+use crate::parse::{parse_duration, parse_hex, parse_time, parse_znode_path};
 use crate::runtime::block_on;
 pub(crate) use directories::restore_first_member;
 use subtree::SubtreeArgs;
@@ -42,7 +43,7 @@ pub(crate) struct RestoreArgs {
     #[arg(long)]
     allow_inconsistent: bool,
     /// Restore the stopped server with this zoo.cfg, and print a ticket. Start no member until
-    /// all are restored, and the printed time has passed since the last one stopped
+    /// all are restored
     #[arg(long, group = "target", value_name = "FILE")]
     config: Option<PathBuf>,
     /// The ticket that the restore of the first member printed. All other members need it
@@ -52,6 +53,12 @@ pub(crate) struct RestoreArgs {
     #[arg(long, value_parser = parse_hex, value_name = "ZXID")]
     #[arg(conflicts_with_all = ["output", "subtree", "ticket"])]
     above_zxid: Option<i64>,
+    /// How long after the restore the server waits before it serves, because clients of the old
+    /// data may still rely on their locks. Use 0 only if there are no such clients [default: the
+    /// longest session timeout]
+    #[arg(long, value_parser = parse_duration, value_name = "D")]
+    #[arg(conflicts_with_all = ["output", "subtree"])]
+    start_delay: Option<Duration>,
     /// Quarantine existing data of the directories, or replace the file of --output
     #[arg(long, conflicts_with = "subtree")]
     overwrite: bool,

@@ -214,7 +214,9 @@ async fn zxids_grow_when_one_backup_is_restored_twice_on_empty_disks() {
         for name in ["data", "logs"] {
             fs::remove_dir_all(test.path(name)).unwrap();
         }
-        test.zk("restore b --config zoo.cfg").await.text();
+        test.zk("restore b --config zoo.cfg --start-delay 0")
+            .await
+            .text();
         test.server.resume().await.unwrap();
         let zxid = test.create("/lock", "").await;
         assert!(zxid.epoch() > last.epoch(), "{zxid} follows {last}");
@@ -224,6 +226,25 @@ async fn zxids_grow_when_one_backup_is_restored_twice_on_empty_disks() {
         .zk("restore b --config other.cfg --above-zxid 7000000000000001 --json")
         .await;
     assert_eq!(run.json()[0]["first_zxid"], "0x7001000000000001");
+}
+
+#[tokio::test]
+async fn a_restored_server_refuses_clients_for_the_printed_time() {
+    let mut test = BackupFixture::start().await;
+    test.back_up("b").await.text();
+    test.server.stop().await.unwrap();
+    let config = "dataDir=data\ndataLogDir=logs\nclientPort=1\nmaxSessionTimeout=3600000";
+    fs::write(test.path("zoo.cfg"), config).unwrap();
+    // The first restore sees a short session. The second one cannot know the old sessions.
+    for delay_ms in [40_000, 3_600_000] {
+        let run = test
+            .zk("restore b --config zoo.cfg --overwrite --json")
+            .await;
+        assert_eq!(run.json()[0]["start_delay_ms"], delay_ms);
+    }
+    test.server.resume().await.unwrap();
+    let srvr = test.server.send_four_letter_word("srvr").await.unwrap();
+    assert!(srvr.contains("not currently serving"), "{srvr}");
 }
 
 #[tokio::test]
@@ -244,7 +265,7 @@ async fn a_restore_overwrites_only_on_request_and_keeps_the_old_data() {
     test.zk(&format!("{undo} --ticket {ticket}"))
         .await
         .assert_exit(1, "other data");
-    test.zk(&undo).await.text();
+    test.zk(&format!("{undo} --start-delay 0")).await.text();
     test.zk(&format!("{overwrite} --ticket {ticket}"))
         .await
         .assert_exit(1, "newer than");

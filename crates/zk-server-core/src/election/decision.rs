@@ -40,6 +40,9 @@ const LEADER_LOOKING_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Election {
     pub(super) fn tally(&self, membership: &MembershipState, looking: &LookingState) -> Tally {
+        if self.abstains_until.is_some() {
+            return Tally::Pending;
+        }
         let ballot_box = BallotBox {
             rules: self.eligibility_rules(membership),
             own: self.own_ballot(looking.proposal),

@@ -189,6 +189,8 @@ pub struct Election {
     excluded_leaders: BTreeMap<ServerId, Duration>,
     /// The voters that may run standalone with data. No empty candidate wins while there is one.
     awaited_voters: BTreeSet<ServerId>,
+    /// See [`Election::abstain_until`].
+    abstains_until: Option<Duration>,
     effects: Vec<ElectionEffect>,
 }
 
@@ -242,6 +244,7 @@ impl Election {
             peers: ElectionPeers::default(),
             excluded_leaders: BTreeMap::new(),
             awaited_voters: BTreeSet::new(),
+            abstains_until: None,
             effects: Vec::new(),
         }
     }
@@ -267,6 +270,13 @@ impl Election {
     pub(crate) fn has_awaited_voter(&self, membership: &MembershipState) -> bool {
         let voters = membership.election_quorums().voters();
         !self.awaited_voters.is_disjoint(voters)
+    }
+
+    /// Makes this server vote for nobody and join no leader before this time. So it is part of no
+    /// quorum. It still sends notifications, because they keep empty servers from beginning another
+    /// history. Call this before the first election.
+    pub(crate) const fn abstain_until(&mut self, until: Duration) {
+        self.abstains_until = Some(until);
     }
 
     /// Prevents votes for `leader` during the next
@@ -331,6 +341,7 @@ impl Election {
 
     fn begin_round(&mut self, membership: &MembershipState, now: Duration, timeout: Duration) {
         self.excluded_leaders.retain(|_, until| now < *until);
+        self.abstains_until.take_if(|until| *until <= now);
         self.round = self.round.saturating_add(1);
         let initial_vote = self.initial_vote(membership);
         self.phase = ElectionPhase::Looking(LookingState {
@@ -438,7 +449,7 @@ impl Election {
     /// Does what is due: ends the election, begins the next round, or repeats the vote.
     pub fn on_tick(&mut self, membership: &MembershipState, now: Duration) {
         self.try_decide(membership, now);
-        let exclusion_ends_at = self.excluded_leaders.values().min().copied();
+        let exclusion_ends_at = self.next_exclusion_end();
         let ElectionPhase::Looking(looking) = &mut self.phase else {
             return;
         };
@@ -466,10 +477,14 @@ impl Election {
             Some(since) => self.decision_deadline(membership, looking, since),
             None => looking.round_ends_at,
         };
-        let exclusion_ends = self.excluded_leaders.values().copied();
-        exclusion_ends
-            .chain([looking.resend_at, round_ends_at])
-            .min()
+        let deadlines = [looking.resend_at, round_ends_at].into_iter();
+        deadlines.chain(self.next_exclusion_end()).min()
+    }
+
+    /// The next time from which this server may vote for a server that it ignores now.
+    fn next_exclusion_end(&self) -> Option<Duration> {
+        let ends = self.excluded_leaders.values().copied();
+        ends.chain(self.abstains_until).min()
     }
 
     /// Takes the actions that have accumulated since the last call.
@@ -507,7 +522,8 @@ impl Election {
     /// abstains.
     fn initial_vote(&self, membership: &MembershipState) -> Vote {
         let me = self.config.me;
-        if !membership.election_quorums().active().can_lead(me) || self.is_excluded(me) {
+        let abstains = self.is_excluded(me) || self.abstains_until.is_some();
+        if abstains || !membership.election_quorums().active().can_lead(me) {
             return Vote::NONE;
         }
         Vote {

@@ -188,6 +188,9 @@ impl Election {
         let ElectionPhase::Looking(looking) = &self.phase else {
             return false;
         };
+        if self.abstains_until.is_some() {
+            return false;
+        }
         let rules = self.eligibility_rules(membership);
         let is_ignored = rules
             .check(received)

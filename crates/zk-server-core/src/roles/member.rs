@@ -94,6 +94,7 @@ impl QuorumPeer {
     pub(crate) fn new(
         state: MemberState,
         election: ElectionConfig,
+        delayed_until: Option<Duration>,
         replica: &mut Replica,
         now: InputTime,
     ) -> Self {
@@ -111,6 +112,9 @@ impl QuorumPeer {
         };
         let awaited_voters = &member.state.settings.awaited_voters;
         member.election.await_voters(awaited_voters);
+        if let Some(until) = delayed_until {
+            member.election.abstain_until(until);
+        }
         if member.state.needs_snapshot {
             // Other servers would take this server's incomplete history for the committed one if it
             // became the leader.

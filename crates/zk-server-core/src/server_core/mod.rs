@@ -37,6 +37,8 @@ pub struct Core {
     replica: Replica,
     mode: CoreMode,
     is_audit_log_behind: bool,
+    /// The end of [`CoreConfig::start_delay`], until it has passed.
+    delayed_until: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -61,11 +63,13 @@ impl Core {
             LocalSessions::Off,
             "a standalone server has no local sessions"
         );
+        let delayed_until = end_of_start_delay(&config, now);
         let mut replica = Replica::new(config, recovered, 0, now);
         Self {
             mode: CoreMode::Standalone(StandaloneRole::new(&mut replica, now)),
             replica,
             is_audit_log_behind: false,
+            delayed_until,
         }
     }
 
@@ -85,6 +89,7 @@ impl Core {
         let needs_snapshot = recovered.lacks_txns;
         let committed_zxid = recovered.committed_zxid;
         let previous_config = recovered.previous_config.clone();
+        let delayed_until = end_of_start_delay(&config, now);
         let mut replica = Replica::new(config, recovered, settings.recent_txns, now);
         // The start may have found that a standalone server wrote the whole log.
         if committed_zxid >= replica.tail_end() {
@@ -94,11 +99,12 @@ impl Core {
         member.needs_snapshot = needs_snapshot;
         member.committed_zxid = committed_zxid;
         member.on_started(&mut replica, previous_config, now);
-        let member = QuorumPeer::new(member, election, &mut replica, now);
+        let member = QuorumPeer::new(member, election, delayed_until, &mut replica, now);
         Self {
             mode: CoreMode::Member(member),
             replica,
             is_audit_log_behind: false,
+            delayed_until,
         }
     }
 
@@ -260,7 +266,8 @@ impl Core {
         let clients = self
             .member()
             .map(|member| member.next_client_check_at(&self.replica));
-        [role, turn, heartbeat, clients].into_iter().flatten().min()
+        let deadlines = [role, turn, heartbeat, clients, self.delayed_until];
+        deadlines.into_iter().flatten().min()
     }
 
     fn role_deadline(&self) -> Option<Duration> {
@@ -329,10 +336,11 @@ impl Core {
         request: &ConnectRequest,
     ) {
         let is_serving = self.is_serving();
+        let is_delayed = self.delayed_until.is_some();
         let (mut processor, replica) = self.request_processor();
         let is_refused = match &processor {
             RequestProcessor::None | RequestProcessor::AwaitingLeader => true,
-            RequestProcessor::ReadOnly(_) => request.read_only != Some(true),
+            RequestProcessor::ReadOnly(_) => is_delayed || request.read_only != Some(true),
             RequestProcessor::Standalone(_)
             | RequestProcessor::Leader(..)
             | RequestProcessor::Learner(..) => !is_serving,
@@ -578,4 +586,8 @@ impl Core {
             CoreMode::Member(member) => member.outstanding_txns() == 0,
         }
     }
+}
+
+fn end_of_start_delay(config: &CoreConfig, now: InputTime) -> Option<Duration> {
+    (!config.start_delay.is_zero()).then(|| now.monotonic + config.start_delay)
 }

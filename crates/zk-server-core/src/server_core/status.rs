@@ -192,7 +192,7 @@ impl Core {
     /// Whether the server accepts new clients. Connected clients may stay for longer.
     #[must_use]
     pub fn is_serving(&self) -> bool {
-        self.member().is_none_or(QuorumPeer::is_serving)
+        self.delayed_until.is_none() && self.member().is_none_or(QuorumPeer::is_serving)
     }
 
     /// The current leader, which can be this server. `None` if the server is standalone or has no

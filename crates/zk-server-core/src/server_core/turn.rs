@@ -64,6 +64,7 @@ impl Core {
     }
 
     pub(super) fn run_turn(&mut self, now: InputTime) {
+        self.delayed_until.take_if(|until| *until <= now.monotonic);
         if let CoreMode::Member(member) = &mut self.mode {
             member.send_heartbeats_if_due(&mut self.replica, now);
             member.check_clients_if_due(&mut self.replica, now);

@@ -273,20 +273,27 @@ impl Backup {
     }
 }
 
-/// The longest timeout of the sessions in a stopped server's data, at least 40 s. A restore waits
-/// that long, because their clients may still rely on their locks.
+/// How long the clients of a stopped server may still rely on their locks. This is the longest
+/// session timeout in its data, and at least 40 s if `timeout_max` allows that.
 ///
-/// Returns `None` if the data is unreadable, or if an earlier restore may have removed the
+/// It is `timeout_max` if the data is unreadable, or if an earlier restore may have removed the
 /// sessions.
 #[must_use]
-pub fn longest_session_timeout(data_dir: &Path, log_dir: &Path) -> Option<Duration> {
+pub fn default_start_delay(data_dir: &Path, log_dir: &Path, timeout_max: Duration) -> Duration {
+    match longest_session_timeout(data_dir, log_dir) {
+        Some(longest) => longest.max(SESSION_WAIT_MIN.min(timeout_max)),
+        None => timeout_max,
+    }
+}
+
+fn longest_session_timeout(data_dir: &Path, log_dir: &Path) -> Option<Duration> {
     let history = StoredHistory::open(Arc::new(RealFileSystem), data_dir, log_dir).ok()?;
     let state = Backup::replay(&RealFileSystem, None, &history, ReplayEnd::EndOfLogs)
         .ok()?
         .state;
     let longest_ms = state.sessions.values().copied().max();
     let longest_ms = longest_ms.or(state.last_txn.map(|_| 0))?;
-    Some(SESSION_WAIT_MIN.max(Duration::from_millis(longest_ms.unsigned_abs().into())))
+    Some(Duration::from_millis(longest_ms.unsigned_abs().into()))
 }
 
 /// A member's data may lack the newest sessions, or the longer timeout of a resume. This is the

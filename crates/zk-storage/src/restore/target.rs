@@ -3,10 +3,12 @@
 //! The result has no epoch files. So a standalone server and a member can both start on it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use zk_proto::quorum::{ClusterId, HistoryStage, HistoryTag};
 use zk_proto::{TxnDigest, Zxid};
 
+use super::start_delay;
 use crate::directories::DataDirectories;
 use crate::disk_space::SpaceUser;
 use crate::intent::{self, ChangeIntent, HistoryChange, MemberFiles};
@@ -21,6 +23,7 @@ use crate::{
 #[derive(Debug)]
 pub struct RestoreTarget {
     dirs: Arc<DataDirectories>,
+    start_delay: Option<Duration>,
 }
 
 impl RestoreTarget {
@@ -35,7 +38,17 @@ impl RestoreTarget {
         if let Err(error) = intent::complete_interrupted_change(&dirs) {
             tracing::warn!(%error, "the restore replaces a change that cannot be completed");
         }
-        Ok(Self { dirs })
+        Ok(Self {
+            dirs,
+            start_delay: None,
+        })
+    }
+
+    /// Makes [`write`](Self::write) leave a [`StartDelay`](crate::StartDelay) for the server.
+    #[must_use]
+    pub const fn with_start_delay(mut self, delay: Duration) -> Self {
+        self.start_delay = Some(delay);
+        self
     }
 
     /// Whether the directories contain a snapshot or a log.
@@ -74,6 +87,9 @@ impl RestoreTarget {
         }
         let snapshots = SnapshotStore::new(Arc::clone(&self.dirs));
         snapshots.write_partial_file(SpaceUser::OwnSnapshot, source, zxid, digest, &|| true)?;
+        if let Some(delay) = self.start_delay {
+            start_delay::write(&self.dirs, zxid, delay).map_err(SnapshotError::from)?;
+        }
 
         let mut member_files = MemberFiles::default();
         member_files.history.tag = Some(HistoryTag::new(id, HistoryStage::Unreplicated));

@@ -2,13 +2,14 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use zk_proto::quorum::ClusterId;
 use zk_proto::{Acl, SnapshotNode, SnapshotSession, TxnRecord, Zxid};
 use zk_storage::memory::{DiskFault, MemoryFileSystem};
 use zk_storage::{
     QuarantineStore, RecoverError, RecoverySink, RestoreTarget, SinkError, SnapshotTrailer,
-    StorageConfig, StoredHistory, StoredHistoryError,
+    StartDelay, StorageConfig, StoredHistory, StoredHistoryError,
 };
 
 use crate::common::{
@@ -17,11 +18,13 @@ use crate::common::{
 };
 
 const RESTORED_ID: ClusterId = ClusterId(77);
+const START_DELAY: Duration = Duration::from_hours(24);
 
 fn restore_into(target: RestoreTarget) -> bool {
     let mut state = TestState::sample();
     state.apply(&txn_record(99, 2000));
     target
+        .with_start_delay(START_DELAY)
         .write(&state, Zxid(EPOCH_5 + 1), None, RESTORED_ID)
         .is_ok()
 }
@@ -59,6 +62,16 @@ fn assert_restored(disk: &MemoryFileSystem, config: &StorageConfig) {
     assert_eq!(server.state.history(), [99]);
     let id = disk.content(&data_path("clusterId")).unwrap();
     assert!(id.starts_with(format!("{RESTORED_ID} unreplicated").as_bytes()));
+    assert!(remaining_delay(disk, EPOCH_5 + 1) > START_DELAY / 2);
+}
+
+fn read_delay(disk: &MemoryFileSystem, last_zxid: i64) -> Option<StartDelay> {
+    let (fs, data_dir) = (Arc::new(disk.clone()), config().data_dir);
+    StartDelay::read(fs, &data_dir, Zxid(last_zxid), Duration::MAX).unwrap()
+}
+
+fn remaining_delay(disk: &MemoryFileSystem, last_zxid: i64) -> Duration {
+    read_delay(disk, last_zxid).map_or(Duration::ZERO, |delay| delay.remaining())
 }
 
 fn read_history(disk: &MemoryFileSystem, [data, logs]: [&std::path::Path; 2]) -> Vec<i64> {
@@ -93,9 +106,30 @@ fn a_crash_leaves_the_old_data_or_the_restored_data_with_a_copy_of_the_old() {
                     read_history(disk, [&copy.data_dir, &copy.data_log_dir]),
                     [1, 2, 3]
                 );
+            } else {
+                assert_eq!(remaining_delay(disk, 3), Duration::ZERO);
             }
         });
     }
+}
+
+#[test]
+fn the_delay_of_the_newest_restore_lasts_until_it_is_finished() {
+    let disk = MemoryFileSystem::new();
+    assert!(restore_into(open_target(&disk, &config())));
+    // A standalone server deletes empty containers during the delay.
+    assert!(remaining_delay(&disk, EPOCH_5 + 2) > START_DELAY / 2);
+
+    let later = EPOCH_5 + (1 << 32);
+    let target = open_target(&disk, &config()).with_start_delay(Duration::ZERO);
+    let written = target.write(&TestState::sample(), Zxid(later), None, RESTORED_ID);
+    written.unwrap();
+    assert_eq!(remaining_delay(&disk, later), Duration::ZERO);
+    assert!(remaining_delay(&disk, later - 1) > START_DELAY / 2);
+
+    read_delay(&disk, later).unwrap().finish().unwrap();
+    disk.random_power_cut(0);
+    assert!(read_delay(&disk, later).is_none());
 }
 
 #[test]

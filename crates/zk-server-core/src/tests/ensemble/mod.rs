@@ -32,6 +32,7 @@ mod reconfig;
 mod reconfig_in_progress;
 mod sessions;
 mod slowness;
+mod start_delay;
 mod synchronization;
 mod unknown_servers;
 
