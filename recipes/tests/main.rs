@@ -45,6 +45,7 @@ mod round_trips;
 mod stored_data;
 mod stored_formats;
 mod stored_text;
+mod suspension;
 mod tasks;
 mod threads;
 #[cfg(feature = "tower")]

@@ -11,6 +11,8 @@
 pub use crate::codec::json_encoder::encode_json;
 pub use crate::codec::json_error::describe_json_error;
 pub use crate::codec::{decode_json, skip_byte_order_mark};
+#[cfg(unix)]
+pub use crate::driver::clock::time_since_boot;
 pub use crate::escape::{Escaped, is_control_character};
 pub use crate::net::connect_string::ConnectString;
 pub use crate::ops::acl_copy::{has_hidden_hash, has_same_readers};

@@ -2,7 +2,8 @@
 //!
 //! All clients of a process share three threads. One runs the sessions, and a blocked log can stop
 //! it. One runs the tasks of recipes, which also call checks and codecs of the application. The
-//! third only ends the terms of guards, so that neither can delay it.
+//! third only ends the terms of guards, so that neither can delay it. The first guard also starts a
+//! thread that notices when a suspended machine resumes (`driver/clock.rs`).
 
 use std::sync::{LazyLock, mpsc};
 use std::time::Duration;

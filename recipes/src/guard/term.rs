@@ -132,9 +132,9 @@ pub enum LossPolicy {
 /// - Another client deletes the holder's znode.
 /// - The client can no longer watch that znode.
 ///
-/// A paused process notices a loss too late, and the clock stands still while a machine is
-/// suspended. Only a fence protects you in these cases: [`commit`](Self::commit) for ZooKeeper, and
-/// the [`FencingToken`] for other systems.
+/// The time in which the machine is suspended counts too. But a paused process notices a loss too
+/// late, and a hypervisor can stop all clocks of a virtual machine. Only a fence protects you in
+/// these cases: [`commit`](Self::commit) for ZooKeeper, and the [`FencingToken`] for other systems.
 ///
 /// # How the client renews a term
 /// A server answers pings even if it has lost contact with the ensemble's leader, and that leader

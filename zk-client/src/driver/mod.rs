@@ -5,6 +5,7 @@
     reason = "the shell of the session reads the clock and opens sockets"
 )]
 
+pub(crate) mod clock;
 mod connection;
 pub(crate) mod deferred_close;
 pub(crate) mod final_tasks;
@@ -33,6 +34,7 @@ use zk_proto::Zxid;
 
 use crate::command::{CommandReceiver, DriverCommand, EventSender, ReplySender};
 use crate::config::{AnyCredentials, ValidatedConfig};
+use crate::driver::clock::SessionClock;
 use crate::driver::connection::{
     DialFuture, DialProgress, LookupResult, ServerConnection, wait_until_ready,
 };
@@ -113,8 +115,9 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         config.max_in_flight,
         config.max_in_flight_bytes,
     ));
-    let clock_origin = Instant::now();
-    let (sessions_out, sessions) = watch::channel(Arc::new(SessionInfo::not_opened(clock_origin)));
+    let clock = Arc::new(SessionClock::start());
+    let not_opened = SessionInfo::not_opened(Arc::clone(&clock));
+    let (sessions_out, sessions) = watch::channel(Arc::new(not_opened));
     let (state_out, state) = watch::channel(State::Connecting);
     let (state_changes, _) = broadcast::channel(UNREAD_STATE_CHANGES_MAX);
     let (first_out, first_session) = oneshot::channel();
@@ -127,7 +130,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
     let driver = Driver {
         inbox: CommandReceiver(inbox),
         session,
-        clock_origin,
+        clock,
         hosts,
         dialer,
         max_reply_bytes: config.max_reply_bytes,
@@ -177,8 +180,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
 struct Driver {
     inbox: CommandReceiver,
     session: Session<ReplySender>,
-    /// Time zero of the session's clock.
-    clock_origin: Instant,
+    clock: Arc<SessionClock>,
     hosts: HostList,
     dialer: Dialer,
     max_reply_bytes: usize,
@@ -276,7 +278,9 @@ impl Driver {
         });
         let mut commands = Vec::with_capacity(COMMANDS_PER_BATCH_MAX);
         let mut inbox_open = true;
-        let mut timer = Box::pin(tokio::time::sleep_until(self.clock_origin));
+        let start = self.clock.to_instant(Duration::ZERO);
+        let mut timer = Box::pin(tokio::time::sleep_until(start));
+        let mut resumed = pin!(SessionClock::resumed());
         for iteration in 1_u64.. {
             let now = self.now();
             self.tick(now);
@@ -318,6 +322,10 @@ impl Driver {
                     WakeReason::MembershipUpdate(members)
                 }
                 () = timer.as_mut() => WakeReason::Deadline,
+                () = resumed.as_mut() => {
+                    resumed.set(SessionClock::resumed());
+                    WakeReason::Deadline
+                }
                 () = std::future::ready(()), if is_new_turn => continue,
             };
 
@@ -356,7 +364,7 @@ impl Driver {
     }
 
     fn now(&self) -> Duration {
-        Instant::now() - self.clock_origin
+        self.clock.now()
     }
 
     /// Passes the time to the session, which does everything that is due.
@@ -380,7 +388,7 @@ impl Driver {
         else {
             return;
         };
-        let deadline = self.clock_origin + deadline.min(now + TIMER_WAIT_MAX);
+        let deadline = self.clock.to_instant(deadline.min(now + TIMER_WAIT_MAX));
         if timer.is_elapsed() || deadline < timer.deadline() {
             timer.as_mut().reset(deadline);
         }
@@ -510,8 +518,8 @@ impl Driver {
                     id,
                     timeout,
                 } => {
-                    let session_info =
-                        Arc::new(SessionInfo::new(generation, id, timeout, self.clock_origin));
+                    let clock = Arc::clone(&self.clock);
+                    let session_info = Arc::new(SessionInfo::new(generation, id, timeout, clock));
                     self.session_info = Some(Arc::clone(&session_info));
                     self.publish_session_times();
                     self.sessions.send_replace(session_info);

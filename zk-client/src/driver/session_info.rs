@@ -1,7 +1,7 @@
 //! The state of one session, which the client's task shares with all handles.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify, watch};
@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use zk_proto::{Acl, SessionId};
 
+use super::clock::SessionClock;
 use super::marker_refusals::MarkerRefusals;
 use super::path_locks::PathLocks;
 use crate::state::SessionEnd;
@@ -19,8 +20,8 @@ pub(crate) struct SessionInfo {
     pub(crate) generation: u64,
     pub(crate) id: SessionId,
     pub(crate) timeout: Duration,
-    clock_origin: Instant,
-    /// The end of the validity, relative to `clock_origin`.
+    pub(crate) clock: Arc<SessionClock>,
+    /// The end of the validity, by `clock`.
     valid_until: watch::Sender<Duration>,
     /// Notified when `valid_until` moves to an earlier time, and when the session ends.
     pub(crate) validity_shortened: Notify,
@@ -51,13 +52,13 @@ impl SessionInfo {
         generation: u64,
         id: SessionId,
         timeout: Duration,
-        clock_origin: Instant,
+        clock: Arc<SessionClock>,
     ) -> Self {
         Self {
             generation,
             id,
             timeout,
-            clock_origin,
+            clock,
             valid_until: watch::Sender::new(Duration::ZERO),
             validity_shortened: Notify::new(),
             renewal_wait_lock: Mutex::default(),
@@ -73,8 +74,8 @@ impl SessionInfo {
 
     /// Stands for the newest session until the first one is open. It counts as ended, so a client
     /// behaves before its first session as it does between two sessions.
-    pub(crate) fn not_opened(clock_origin: Instant) -> Self {
-        let info = Self::new(0, SessionId(0), Duration::ZERO, clock_origin);
+    pub(crate) fn not_opened(clock: Arc<SessionClock>) -> Self {
+        let info = Self::new(0, SessionId(0), Duration::ZERO, clock);
         info.mark_ended(SessionEnd::NotOpened, Duration::ZERO);
         info
     }
@@ -121,16 +122,23 @@ impl SessionInfo {
     }
 
     pub(crate) fn valid_until(&self) -> Instant {
-        self.clock_origin + *self.valid_until.borrow()
+        self.clock.to_instant(*self.valid_until.borrow())
+    }
+
+    /// Waits until the end of the validity is set again. The wait begins with this call.
+    pub(crate) fn wait_for_validity_change(&self) -> impl Future<Output = ()> {
+        let mut valid_until = self.valid_until.subscribe();
+        // The channel cannot be closed, because this session owns its sender.
+        async move { _ = valid_until.changed().await }
     }
 
     /// Waits until the end of the validity is in the future.
-    pub(crate) async fn wait_for_renewal(&self, now: impl Fn() -> Instant) {
+    pub(crate) async fn wait_for_renewal(&self) {
         let _first_waiter = self.renewal_wait_lock.lock().await;
         let mut valid_until = self.valid_until.subscribe();
         // The channel cannot be closed, because this session owns its sender.
         let _renewed = valid_until
-            .wait_for(|until| now() < self.clock_origin + *until)
+            .wait_for(|until| self.clock.now() < *until)
             .await;
     }
 
@@ -161,7 +169,8 @@ mod tests {
 
     #[test]
     fn only_a_shorter_validity_wakes_the_timers() {
-        let info = SessionInfo::new(1, SessionId(1), Duration::from_secs(30), Instant::now());
+        let clock = Arc::new(SessionClock::start());
+        let info = SessionInfo::new(1, SessionId(1), Duration::from_secs(30), clock);
         for (seconds, wakes) in [(20, false), (25, false), (25, false), (7, true)] {
             let shortened = info.validity_shortened.notified();
             info.set_valid_until(Duration::from_secs(seconds));

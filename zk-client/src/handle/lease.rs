@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use tokio::time::Instant;
-
 use crate::command::DriverCommand;
 use crate::driver::deferred_close::DeferredClose;
 use crate::handle::SessionRef;
@@ -41,9 +39,8 @@ impl Lease {
     ///
     /// # Cancel safety
     /// Yes.
-    #[expect(clippy::disallowed_methods, reason = "a lease runs out by the clock")]
     pub async fn renewed(&self) {
-        let renewed = self.session.info().wait_for_renewal(Instant::now);
+        let renewed = self.session.info().wait_for_renewal();
         tokio::select! {
             biased;
             () = renewed => {}

@@ -699,8 +699,11 @@ impl SessionRef {
     /// timeout](crate::ClientConfig::disconnect_timeout), the validity also ends that long after
     /// the last answered request was sent. Hold a [`lease`](Self::lease) to extend it regularly.
     ///
-    /// A paused process can miss this time, and the clock stands still while a virtual machine is
-    /// suspended. If that matters, use [`czxid`](zk_proto::Stat::czxid) as a fencing token.
+    /// `Instant` stands still while the machine is suspended, so the result moves back by the
+    /// length of each suspension. Call this method again instead of storing its result.
+    ///
+    /// A paused process can miss this time, and a hypervisor can stop all clocks of a virtual
+    /// machine. If that matters, use [`czxid`](zk_proto::Stat::czxid) as a fencing token.
     #[must_use]
     pub fn valid_until(&self) -> Instant {
         self.info().valid_until()

@@ -9,6 +9,7 @@ use zk_proto::path::parent_of;
 use zk_proto::{Acl, Zxid};
 
 use super::{Handle, SessionRef};
+use crate::driver::clock::SessionClock;
 use crate::error::Result;
 use crate::ops::admin::ReadSnapshot;
 use crate::ops::batch_read::{self, NodeReply};
@@ -250,8 +251,29 @@ impl SessionRef {
     }
 
     /// Waits until the session ends or [`valid_until`](Self::valid_until) moves to an earlier time,
-    /// as it can on a new connection. The wait begins with this call.
+    /// as it can on a new connection, and when a suspended machine resumes. The wait begins with
+    /// this call.
     pub fn validity_shortened(&self) -> impl Future<Output = ()> {
-        self.info().validity_shortened.notified()
+        let shortened = self.info().validity_shortened.notified();
+        let resumed = SessionClock::resumed();
+        self.info().clock.watch_for_resumes();
+        async {
+            tokio::select! {
+                biased;
+                () = shortened => {}
+                () = resumed => {}
+            }
+        }
+    }
+
+    /// Waits until the client renews or shortens [`valid_until`](Self::valid_until). The wait
+    /// begins with this call.
+    pub fn validity_changed(&self) -> impl Future<Output = ()> {
+        self.info().wait_for_validity_change()
+    }
+
+    /// For tests: the client behaves as if its machine had just resumed after `length`.
+    pub fn simulate_suspension(&self, length: std::time::Duration) {
+        self.info().clock.simulate_suspension(length);
     }
 }
