@@ -1,13 +1,13 @@
 //! Error messages: what failed, for which path, and what the user can do about it.
 
 use std::fmt;
-use std::io::{self, Write};
+use std::io;
 
 use serde_json::{Value, json};
 use zk_client::{ErrorCode, ErrorKind, OpCode, Outcome};
 use zk_proto::path::parent_of;
 
-use crate::output::{escape_json, escape_lines};
+use crate::output::{escape_json, escape_lines, stderr};
 use crate::session::CONFIG_PATH;
 use crate::shell::words::as_argument;
 
@@ -215,7 +215,7 @@ fn print_json_to_stderr(json: &Value) {
 /// Prints a line to standard error. Unlike `eprintln`, it does not panic if nobody reads it.
 pub(crate) fn print_to_stderr(line: fmt::Arguments<'_>) {
     let line = escape_lines(line.to_string().as_bytes());
-    let _unread = writeln!(io::stderr(), "{line}");
+    stderr::print(format!("{line}\n").into_bytes());
 }
 
 fn is_usage_error(kind: &ErrorKind) -> bool {

@@ -13,6 +13,7 @@ mod doctor;
 mod ensemble;
 mod error;
 mod files;
+mod first_process;
 mod help;
 mod local_server;
 mod member;
@@ -46,8 +47,9 @@ use crate::bench::{BenchArgs, BenchTarget};
 use crate::cli::{Cli, CliCommand};
 use crate::error::{CliError, Result, usage_error};
 use crate::options::GlobalOptions;
-use crate::output::{EventOutput, Printer};
+use crate::output::{EventOutput, Printer, stderr};
 use crate::recipes::barrier::BarrierVerb;
+use crate::recipes::child_command::EXIT_ZK_FAILED;
 use crate::recipes::with_lock::{LockArgs, LockKind, RwlockMode};
 use crate::recipes::{barrier, child_command, cron, with_lock};
 use crate::runtime::{block_on, run_reporting_outages, run_until_ctrl_c};
@@ -56,14 +58,12 @@ use crate::verbs::Verb;
 
 const ONLY_IN_SHELL_MESSAGE: &str =
     "this command works only in the interactive shell: run zk without a command";
-/// The exit code of commands that run another command, if zk itself fails.
-const EXIT_LOCK_FAILED: u8 = 125;
 
 fn main() -> ExitCode {
     let words = Vec::from_iter(std::env::args_os());
-    if let Some(result) = child_command::supervisor::run_own_process(&words) {
+    if let Some(result) = child_command::run_if_helper(&words) {
         let result = result.inspect_err(|error| error.report(false));
-        return ExitCode::from(result.unwrap_or(EXIT_LOCK_FAILED));
+        return ExitCode::from(result.unwrap_or(EXIT_ZK_FAILED));
     }
     let words = parse::normalize_zkcli_options(words);
     let cli = match Cli::parse_words(&words) {
@@ -86,13 +86,13 @@ fn main() -> ExitCode {
             .with_target(false)
             .with_ansi(false)
             .log_internal_errors(false)
-            .with_writer(std::io::stderr);
+            .with_writer(|| stderr::LogWriter);
         tracing_subscriber::registry()
             .with(filter)
             .with(lines)
             .init();
     }
-    match run(cli) {
+    let code = match run(cli) {
         Ok(code) => ExitCode::from(code),
         Err(CliError::Io(error)) if error.kind() == std::io::ErrorKind::BrokenPipe => {
             // The reader has closed the pipe, as in `zk ls -R / | head`.
@@ -102,10 +102,13 @@ fn main() -> ExitCode {
             error.report(json);
             ExitCode::from(error.exit_code())
         }
-    }
+    };
+    stderr::flush_before_exit();
+    code
 }
 
 fn run(cli: Cli) -> Result<u8> {
+    first_process::start_if_first()?;
     let options = cli.options;
     match cli.command {
         Some(CliCommand::Digest(args)) => {
@@ -162,7 +165,7 @@ fn run_with_lock(options: &GlobalOptions, args: &LockArgs, lock_kind: LockKind) 
     match block_on(with_lock::run(options, args, lock_kind)) {
         Err(error) => {
             error.report(options.json);
-            Ok(EXIT_LOCK_FAILED)
+            Ok(EXIT_ZK_FAILED)
         }
         code => code,
     }

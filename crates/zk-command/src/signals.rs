@@ -3,7 +3,8 @@
 
 use std::future::pending;
 use std::process::{Command, Stdio};
-use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
@@ -37,9 +38,17 @@ impl TerminationSignals {
             () = self.hang_up.recv() => Signal::HUP,
         };
         self.received = Some(signal);
+        HAS_RECEIVED_TERMINATION.store(true, Ordering::Relaxed);
         signal
     }
 }
+
+/// Whether any [`TerminationSignals`] has returned a signal.
+pub(crate) fn has_received_termination() -> bool {
+    HAS_RECEIVED_TERMINATION.load(Ordering::Relaxed)
+}
+
+static HAS_RECEIVED_TERMINATION: AtomicBool = AtomicBool::new(false);
 
 /// Waits for ^C.
 pub(crate) async fn wait_for_ctrl_c() -> Result {
@@ -51,7 +60,15 @@ pub(crate) async fn wait_for_ctrl_c() -> Result {
 pub(crate) struct SignalListener(Option<tokio::signal::unix::Signal>);
 
 impl SignalListener {
+    /// From now on, the verb decides what the signal does.
     pub(crate) fn new(kind: Signal) -> Result<Self> {
+        let listener = Self::observe(kind)?;
+        *handled_signals() |= signal_bit(kind);
+        Ok(listener)
+    }
+
+    /// Receives the signal without counting as its handler in [`is_handled`].
+    pub(crate) fn observe(kind: Signal) -> Result<Self> {
         if *IGNORED_SIGNALS & signal_bit(kind) != 0 {
             return Ok(Self(None));
         }
@@ -65,6 +82,16 @@ impl SignalListener {
             None => pending().await,
         }
     }
+}
+
+/// Whether a verb has taken over this signal.
+pub(crate) fn is_handled(signal: Signal) -> bool {
+    *handled_signals() & signal_bit(signal) != 0
+}
+
+fn handled_signals() -> MutexGuard<'static, u128> {
+    static SIGNALS: Mutex<u128> = Mutex::new(0);
+    SIGNALS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The signals that this process ignores, such as SIGHUP under `nohup`. `sigaction` would show

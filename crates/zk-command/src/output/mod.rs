@@ -7,6 +7,7 @@ mod escape;
 mod id;
 mod json;
 mod spinner;
+pub(crate) mod stderr;
 
 use std::io::{self, IsTerminal, Write};
 use std::sync::LazyLock;

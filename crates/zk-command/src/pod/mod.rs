@@ -18,11 +18,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
-use tokio::signal::unix::{SignalKind, signal};
+use rustix::process::Signal;
 use zk_client::Client;
 
 use crate::error::{CliError, print_notice};
 use crate::options::GlobalOptions;
+use crate::signals::SignalListener;
 use files::PodFiles;
 use names::{ChartNames, PodId, PodIds};
 
@@ -98,11 +99,10 @@ pub(crate) async fn run(options: &GlobalOptions, args: PodArgs) -> Result<(), Cl
             PodVerb::Restore => pod.restore().await,
         }
     };
-    // The first process of a container ignores a signal that has no handler.
-    let mut terminate = signal(SignalKind::terminate())?;
+    let mut terminate = SignalListener::new(Signal::TERM)?;
     tokio::select! {
         result = work => Ok(result?),
-        _ = terminate.recv() => match args.verb {
+        () = terminate.recv() => match args.verb {
             PodVerb::Serve | PodVerb::Manage => Ok(()),
             PodVerb::Joined | PodVerb::Leave | PodVerb::Restore => Err(CliError::Interrupted),
         },

@@ -17,6 +17,7 @@ use zk_recipes::{CronJob, JobError, Schedule};
 
 use crate::error::{CliError, Result};
 use crate::options::GlobalOptions;
+use crate::output::stderr;
 use crate::parse::parse_duration;
 use crate::recipes::child_command::{COMMAND_HELP, ChildArgs, CommandRunner, exit_code_for_signal};
 use crate::recipes::with_lock::{close_session, process_name};
@@ -96,6 +97,7 @@ type PassedRun = (CronRun, oneshot::Sender<std::result::Result<(), JobError>>);
 /// Runs the job until a signal arrives, and returns the exit code.
 pub(crate) async fn run(options: &GlobalOptions, args: &CronArgs) -> Result<u8> {
     let schedule = args.parse_schedule()?;
+    stderr::stop_waiting_for_reader(options.json);
     let mut signals = TerminationSignals::listen()?;
     let (sender, _events) = mpsc::channel(session::QUEUED_EVENTS_MAX);
     let connect_options = GlobalOptions {

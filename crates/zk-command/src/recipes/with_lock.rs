@@ -23,9 +23,11 @@ use zk_recipes::{
 
 use crate::error::{Result, print_notice};
 use crate::options::GlobalOptions;
+use crate::output::stderr;
 use crate::parse::parse_duration;
 use crate::recipes::child_command::{
-    COMMAND_HELP, ChildArgs, CommandRunner, EXIT_CANNOT_RUN, Interruption, exit_code_for_signal,
+    COMMAND_HELP, ChildArgs, CommandRunner, EXIT_CANNOT_RUN, EXIT_ZK_FAILED, Interruption,
+    exit_code_for_signal,
 };
 use crate::session::{self, CliSession, WAIT_NOTICE_DELAY};
 use crate::signals::TerminationSignals;
@@ -119,6 +121,7 @@ pub(crate) async fn run(
     args: &LockArgs,
     lock_kind: LockKind,
 ) -> Result<u8> {
+    stderr::stop_waiting_for_reader(options.json);
     let mut signals = TerminationSignals::listen()?;
     let (sender, _events) = mpsc::channel(session::QUEUED_EVENTS_MAX);
     let mut deadline = pin!(sleep_until_wait_limit(args));
@@ -279,7 +282,10 @@ async fn run_and_release(
     let code = match end.interruption {
         Some(Interruption::Loss) => EXIT_LOCK_LOST,
         Some(Interruption::Terminal) => EXIT_CANNOT_RUN,
-        Some(Interruption::Signal | Interruption::Timeout) | None => end.code,
+        Some(Interruption::HelperDied) => EXIT_ZK_FAILED,
+        Some(Interruption::Signal | Interruption::Killed | Interruption::Timeout) | None => {
+            end.code
+        }
     };
     if runner.has_lease(&term) {
         tokio::select! {

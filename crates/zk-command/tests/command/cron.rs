@@ -7,11 +7,12 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use zk_testkit::TestServer;
 
-use super::with_lock::{WAITING_SCRIPT, terminate};
+use super::with_lock::{FIND_ZK, WAITING_SCRIPT, terminate};
 use super::{run_zk_with_args, spawn_zk, wait_for_line, wait_for_output, with_hang_timeout};
 
 /// A job that is due at once, and then not for decades.
-const DUE_ONCE: &str = r#"{"schedule":"every 99years","next_time":"2020-01-01T00:00:00Z"}"#;
+pub(super) const DUE_ONCE: &str =
+    r#"{"schedule":"every 99years","next_time":"2020-01-01T00:00:00Z"}"#;
 
 type Output = Lines<BufReader<ChildStdout>>;
 
@@ -140,7 +141,7 @@ async fn a_signal_that_nohup_ignores_ends_neither_zk_nor_the_command() {
         &server.connect_string(),
     ]);
     nohup.args(["cron", "/job", "@every 100ms", "--", "sh", "-c"]);
-    nohup.arg("kill -HUP $PPID $$; echo running");
+    nohup.arg(format!("{FIND_ZK}; kill -HUP $zk $$; echo running"));
     nohup
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

@@ -9,6 +9,7 @@ mod doctor;
 mod dump;
 mod dump_under_change;
 mod file_tools;
+mod first_process;
 mod holders;
 mod inspect;
 mod jobs;
@@ -18,8 +19,10 @@ mod recipe_options;
 mod recipes;
 mod security;
 mod shell;
+mod slow_reader;
 mod stored_text;
 mod subtree;
+mod supervision;
 mod terminal;
 mod value_files;
 mod verbs;
@@ -104,6 +107,18 @@ fn spawn_zk_with_stdin(server: &TestServer, args: &[&str]) -> (Child, ChildStdin
 
 async fn with_hang_timeout<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(HANG_TIMEOUT, future).await.unwrap()
+}
+
+/// Waits for a state of the system that sends no event.
+async fn wait_until(what: &str, mut is_reached: impl FnMut() -> bool) {
+    let polling = async {
+        while !is_reached() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(HANG_TIMEOUT, polling)
+        .await
+        .expect(what);
 }
 
 async fn wait_for_output(child: Child) -> ZkOutput {

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use zk_recipes::{LockOptions, Mutex};
 use zk_testkit::TestServer;
 
-use super::with_lock::EXIT_LOST;
+use super::with_lock::{EXIT_LOST, FIND_ZK};
 use super::{HANG_TIMEOUT, with_hang_timeout, zk_command};
 
 /// The binary on a terminal, and the user's side of this terminal.
@@ -265,9 +265,11 @@ async fn suspend_and_continue(timeout: &str, is_lost: bool) {
     let server = TestServer::start().await.unwrap();
     let client = server.client().await.unwrap();
     // The child prints the ids. It then has no signal handlers of its parent any more.
-    let script = "trap 'kill $!; echo interrupted; exit 0' INT; \
+    let script = &format!(
+        "{FIND_ZK}; trap 'kill $!; echo interrupted; exit 0' INT; \
         trap 'kill $!; echo ended; exit 0' TERM; \
-        sh -c \"echo pids $PPID $$.; exec sleep 1000\" & wait";
+        sh -c \"echo pids $zk $$.; exec sleep 1000\" & wait"
+    );
 
     let lock = ["lock", "/held", "--", "sh", "-c", script];
     let args = [&["--timeout", timeout], &lock[..]].concat();

@@ -16,6 +16,10 @@ use super::{
 
 pub(super) const EXIT_LOST: i32 = 123;
 
+/// Sets `$zk` and `$supervisor` in a command. Its parent is the monitor.
+pub(super) const FIND_ZK: &str = "read a b c supervisor rest </proc/$PPID/stat; \
+    read a b c zk rest </proc/$supervisor/stat";
+
 #[tokio::test]
 async fn zk_returns_the_exit_code_of_the_command() {
     let server = TestServer::start().await.unwrap();
@@ -77,7 +81,7 @@ async fn a_barrier_holds_commands_back_until_it_is_removed() {
     assert_eq!((one.text(), two.text()), ("ran\n", "ran\n"));
 }
 
-fn pid_of(zk: &Child) -> Pid {
+pub(super) fn pid_of(zk: &Child) -> Pid {
     Pid::from_raw(zk.id().unwrap().try_into().unwrap()).unwrap()
 }
 
@@ -307,8 +311,8 @@ async fn a_loss_after_a_signal_has_the_exit_code_of_a_loss() {
 async fn a_loss_counts_also_if_zk_sees_the_end_of_the_command_first() {
     let server = TestServer::start().await.unwrap();
     let client = server.client().await.unwrap();
-    let script = "kill -STOP $PPID; echo running";
-    let (child, _out) = start_script(&server, "--timeout 5s lock /held", script).await;
+    let script = format!("{FIND_ZK}; kill -STOP $zk; echo running");
+    let (child, _out) = start_script(&server, "--timeout 5s lock /held", &script).await;
     let guard = with_hang_timeout(Mutex::new(&client, "/held").lock()).await;
     guard.unwrap().release().await.unwrap();
     kill_process(pid_of(&child), Signal::CONT).unwrap();
@@ -342,7 +346,7 @@ async fn the_command_and_its_children_end_if_zk_is_killed() {
 async fn the_command_is_supervised_from_its_first_moment() {
     let server = TestServer::start().await.unwrap();
     for (option, path) in [("--grace=1s", "/group"), ("--foreground", "/foreground")] {
-        let script = "kill -KILL $PPID; exec sleep 1000";
+        let script = &format!("{FIND_ZK}; kill -KILL $zk; exec sleep 1000");
         let run =
             run_zk_with_args(&server, &["lock", option, path, "--", "sh", "-c", script]).await;
         assert_eq!(run.code, None, "{}", run.err);
@@ -353,7 +357,9 @@ async fn the_command_is_supervised_from_its_first_moment() {
 #[tokio::test]
 async fn a_process_that_the_command_leaves_behind_outlives_zk() {
     let server = TestServer::start().await.unwrap();
-    let script = "(while kill -0 $PPID 2>/dev/null; do sleep 0.1; done; sleep 0.2; echo alive) &";
+    let script = &format!(
+        "{FIND_ZK}; (while kill -0 $zk 2>/dev/null; do sleep 0.1; done; sleep 0.2; echo alive) &"
+    );
     let run = run_zk_with_args(&server, &["lock", "/held", "--", "sh", "-c", script]).await;
     assert_eq!(run.text(), "alive\n");
 }
@@ -397,7 +403,9 @@ async fn an_ignored_signal_ends_neither_zk_nor_the_command() {
         shell.arg(env!("CARGO_BIN_EXE_zk"));
         shell.args(["--server", &server.connect_string()]);
         shell.args(["lock", "/held", "--", "sh", "-c"]);
-        shell.arg(format!("kill -{signal} $PPID $$; echo ran"));
+        shell.arg(format!(
+            "{FIND_ZK}; kill -{signal} $zk $supervisor $PPID $$; echo ran"
+        ));
         let child = shell.stdout(Stdio::piped()).kill_on_drop(true).spawn();
         assert_eq!(wait_for_output(child.unwrap()).await.text(), "ran\n");
     }

@@ -1,34 +1,49 @@
 //! Runs a command only while zk holds a lock or something similar.
 //!
-//! The command runs in its own process group, so that zk can end all processes that it started.
-//! With `--foreground` it stays in zk's group, which lets it use the terminal.
+//! ```text
+//! zk ◄───────────────────────┐            holds the session, receives signals, prints
+//! └─ supervisor              │ socket     takes over if the monitor dies
+//!    └─ monitor ◄────────────┘            sends all signals, keeps all deadlines
+//!       ├─ command (first the launcher)   in a process group of its own, unless --foreground
+//!       └─ watchdog                       a shell in that group
+//! ```
 //!
-//! When zk receives a signal, it sends the signal to the whole group and releases the lock when all
-//! processes have ended, but after the grace period at the latest. A shell may end at once while
-//! the program that it started still works. If the command ends without a signal, zk releases the
-//! lock at once, even if processes remain in the background.
+//! The command runs only while zk keeps sending later ends of its lease to the [`monitor`]. So the
+//! command's end needs no help from zk.
 //!
-//! ^Z stops both zk and the command. Afterwards the command continues only if the lock cannot have
-//! been lost in the meantime. If zk itself dies, the [`supervisor`] kills the command.
+//! | Fault | Who ends the command |
+//! |---|---|
+//! | The lock is lost, or zk is stopped or hangs | the monitor, at the latest when the lease ends |
+//! | zk or the supervisor dies, or both | the monitor |
+//! | The monitor dies, alone or with zk | the [`supervisor`] |
+//! | A helper is stopped | the same; the helper's parent or its [`alarm`] continues it |
+//! | Both helpers die | the watchdog kills the group, and Linux the command itself |
+//!
+//! After a signal or a loss, zk releases the lock only when all [`processes`] of the command have
+//! ended. A shell may end at once while the program that it started still works. If the command
+//! exits by itself, zk releases the lock at once, even if processes remain in the background.
 
-pub(crate) mod supervisor;
+mod alarm;
+mod descendants;
+mod helpers;
+mod launcher;
+mod monitor;
+mod processes;
+mod protocol;
+mod supervisor;
 
 use std::ffi::OsString;
 use std::future::pending;
 use std::io;
-use std::os::unix::process::ExitStatusExt;
-use std::pin::pin;
-use std::process::ExitStatus;
 use std::time::Duration;
 
 use clap::Args;
-use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getpid, kill_process, kill_process_group,
-    test_kill_process_group, waitid,
-};
-use tokio::process::{Child, Command};
+use rustix::process::{Signal, getpid, kill_process};
+use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
+use zk_client::__private::time_since_boot;
+use zk_client::SessionRef;
 use zk_recipes::{LossReason, Term};
 
 use crate::error::{CliError, Result, print_notice};
@@ -36,7 +51,9 @@ use crate::options::GlobalOptions;
 use crate::parse::parse_duration;
 use crate::session::CliSession;
 use crate::signals::{SignalListener, TerminationSignals};
-use supervisor::{Supervisor, launcher_command};
+pub(crate) use helpers::run_if_helper;
+use protocol::{CommandPlan, Order, Report};
+use supervisor::Supervisor;
 
 pub(crate) const COMMAND_HELP: &str = "\
 The command runs with two environment variables. ZK_TOKEN is a number that grows with every
@@ -49,12 +66,16 @@ started, and SIGKILL after --grace. zk sends SIGTERM one sixth of the session ti
 --disconnect-timeout, before another client could get the lock. The default of --grace ends the
 command within that time. zk prints a warning if --grace is longer.
 
-If zk itself is killed, the same processes get SIGKILL at once. Another client gets the lock after
---disconnect-timeout, or after the session timeout.
+That also happens if zk is stopped or hangs. If zk is killed, the same processes get SIGKILL at
+once. Another client gets the lock after --disconnect-timeout, or after the session timeout.
 
 zk passes signals on to the same processes. If some of them are still running when the command has
-ended, zk waits up to --grace before it releases the lock. A signal that is ignored at the start
-stays ignored, as with nohup.";
+ended, they get SIGKILL after --grace, and then zk releases the lock. If another signal ends the
+command, they get SIGTERM first. If the command exits by itself, the processes that it leaves
+behind continue. A signal that is ignored at the start stays ignored, as with nohup.
+
+On macOS, and on Linux without /proc, zk reaches only the command's process group, and with
+--foreground only the command itself.";
 
 /// The command to run, and how zk treats it.
 #[derive(Debug, Args)]
@@ -69,8 +90,7 @@ pub(crate) struct ChildArgs {
     /// servers ignore this option
     #[arg(long, value_parser = parse_duration, value_name = "D")]
     pub(crate) disconnect_timeout: Option<Duration>,
-    /// Let the command read from the terminal. zk then ends only the command itself, not the
-    /// processes that it started
+    /// Let the command read from the terminal. It then stays in the process group of zk
     #[arg(long)]
     pub(crate) foreground: bool,
     /// The command and its arguments
@@ -90,6 +110,7 @@ impl ChildArgs {
 }
 
 /// The exit codes are the same as those of `timeout(1)`.
+pub(crate) const EXIT_ZK_FAILED: u8 = 125;
 pub(crate) const EXIT_CANNOT_RUN: u8 = 126;
 const EXIT_NOT_FOUND: u8 = 127;
 const EXIT_SIGNAL_BASE: u8 = 128;
@@ -102,10 +123,6 @@ const SAFETY_MARGIN_DIVISOR: u32 = 6;
 /// The grace period without `--grace`, unless the lock may be lost earlier.
 const DEFAULT_GRACE_MAX: Duration = Duration::from_secs(5);
 
-/// The time between two checks whether a process group has ended. The system reports only the end
-/// of child processes.
-const PROCESS_GROUP_POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 /// How a command has ended.
 pub(crate) struct CommandEnd {
     pub(crate) code: u8,
@@ -115,16 +132,21 @@ pub(crate) struct CommandEnd {
 }
 
 /// Why the work of a command may be incomplete.
-#[derive(Debug, Clone, Copy, thiserror::Error)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum Interruption {
     #[error("zk has passed a signal on to the command")]
     Signal,
+    /// The processes that it has started may still be doing its work.
+    #[error("a signal has ended the command")]
+    Killed,
     #[error("the command has exceeded --run-timeout")]
     Timeout,
     #[error("the lock may have been lost while the command ran")]
     Loss,
     #[error("the command has tried to read from the terminal")]
     Terminal,
+    #[error("a process that supervises the command has died")]
+    HelperDied,
 }
 
 /// Starts the command, and ends it in time.
@@ -186,28 +208,109 @@ impl<'a> CommandRunner<'a> {
         if self.args.command.is_empty() {
             return Err(CliError::Usage("the command to run is missing".to_owned()));
         }
-        let (launcher, launcher_socket) = launcher_command(self.json, &self.args.command)?;
-        let mut command = Command::from(launcher);
-        command.envs(variables.iter().cloned());
-        command.env("ZK_TOKEN", term.token().to_string());
-        command.env("ZK_NODE", term.path());
-        if !self.args.foreground {
-            command.process_group(0);
-        }
+        let mut variables = variables.to_vec();
+        variables.push(("ZK_TOKEN", term.token().to_string()));
+        variables.push(("ZK_NODE", term.path().to_owned()));
         let jobs = JobControlSignals::listen()?;
-        let mut running = ChildCommand::new(command.spawn()?, self);
-        let supervisor = Supervisor::start(running.pid, self.args.foreground, launcher_socket)?;
-        let status = running.wait(term, signals, jobs).await?;
-        supervisor.dismiss()?;
+        let mut supervisor = Supervisor::start(self.args.foreground, &variables)?;
+        supervisor.send(&self.plan(term)).await;
+        let mut end = self.wait(&mut supervisor, term, signals, jobs).await?;
         // zk can see the end of the command first, for example if zk was stopped meanwhile.
-        if !matches!(running.interruption, Some(Interruption::Loss)) && !term.is_held() {
+        if end.interruption != Some(Interruption::Loss) && !term.is_held() {
             self.report_loss(term, "the command may have run without the lock");
-            running.interruption = Some(Interruption::Loss);
+            end.interruption = Some(Interruption::Loss);
+        }
+        Ok(end)
+    }
+
+    fn plan(&self, term: &Term) -> CommandPlan {
+        let grace = self.args.grace;
+        CommandPlan {
+            command: self.args.command.clone(),
+            json: self.json,
+            lease_end: self.lease_end(term),
+            loss_grace: grace.unwrap_or(default_grace(self.safety_margin)),
+            signal_grace: grace.unwrap_or(DEFAULT_GRACE_MAX),
+            timeout: self.timeout,
+            kill_delay: self.kill_delay,
+        }
+    }
+
+    /// Passes the lease and the signals on to the monitor, until all helpers have ended.
+    async fn wait(
+        &self,
+        supervisor: &mut Supervisor,
+        term: &Term,
+        signals: &mut TerminationSignals,
+        mut jobs: JobControlSignals,
+    ) -> Result<CommandEnd> {
+        let session = term.session();
+        let (mut code, mut interruption) = (None, None);
+        loop {
+            let lease_changed = wait_for_validity_change(session.as_ref());
+            let is_held = self.send_lease(supervisor, term).await;
+            tokio::select! {
+                biased;
+                report = supervisor.next_report() => match report {
+                    Some(Report::Interrupted(reason)) => {
+                        self.report_interruption(term, reason);
+                        interruption = Some(reason);
+                    }
+                    Some(Report::Problem(what)) => print_notice(self.json, format_args!("{what}")),
+                    Some(Report::Ended(exit_code)) => code = Some(exit_code),
+                    None => break,
+                },
+                signal = signals.next() => supervisor.send(&Order::Signal(signal.as_raw())).await,
+                () = jobs.sigtstp.recv() => self.suspend(supervisor, term).await?,
+                _ = jobs.sigchld.recv() => if !supervisor.keep_running() {
+                    supervisor.send(&Order::Terminate(Interruption::HelperDied)).await;
+                },
+                _ = term.ended(), if is_held => {}
+                () = lease_changed, if is_held => {}
+            }
+        }
+        if code.is_none() && interruption != Some(Interruption::Loss) {
+            self.report_interruption(term, Interruption::HelperDied);
+            interruption = Some(Interruption::HelperDied);
         }
         Ok(CommandEnd {
-            code: exit_code_for_status(status),
-            interruption: running.interruption,
+            code: code.unwrap_or(EXIT_ZK_FAILED),
+            interruption,
         })
+    }
+
+    /// Returns whether the lock is still held.
+    async fn send_lease(&self, supervisor: &mut Supervisor, term: &Term) -> bool {
+        let lease_end = self.lease_end(term);
+        let is_held = term.is_held();
+        let order = match is_held {
+            true => Order::SetLeaseEnd(lease_end),
+            false => Order::Terminate(Interruption::Loss),
+        };
+        supervisor.send(&order).await;
+        is_held
+    }
+
+    /// Stops the command and then zk, as ^Z does. Returns when zk continues. If the lease ends
+    /// meanwhile, the monitor ends the command.
+    async fn suspend(&self, supervisor: &mut Supervisor, term: &Term) -> Result {
+        supervisor.send(&Order::Stop).await;
+        kill_process(getpid(), Signal::STOP).map_err(io::Error::from)?;
+        self.send_lease(supervisor, term).await;
+        supervisor.send(&Order::Continue).await;
+        Ok(())
+    }
+
+    fn report_interruption(&self, term: &Term, reason: Interruption) {
+        let what = match reason {
+            Interruption::Signal | Interruption::Killed | Interruption::Timeout => return,
+            Interruption::Loss => return self.report_loss(term, "ending the command"),
+            Interruption::Terminal => {
+                "the command tries to read from the terminal, which needs --foreground"
+            }
+            Interruption::HelperDied => "a process that supervises the command has died",
+        };
+        print_notice(self.json, format_args!("{what}; ending the command"));
     }
 
     fn report_loss(&self, term: &Term, consequence: &str) {
@@ -222,7 +325,16 @@ impl<'a> CommandRunner<'a> {
 
     /// Whether the term certainly lasts for longer than the safety margin.
     pub(crate) fn has_lease(&self, term: &Term) -> bool {
-        remaining_lease(term, self.safety_margin).is_some()
+        time_since_boot() < self.lease_end(term)
+    }
+
+    /// The time since the boot at which the safety margin begins. The clocks are read in this order
+    /// so that a pause between them makes the result earlier.
+    #[expect(clippy::disallowed_methods, reason = "a lease runs out by the clock")]
+    fn lease_end(&self, term: &Term) -> Duration {
+        let now = time_since_boot();
+        let left = term.valid_until() - Instant::now();
+        (now + left).saturating_sub(self.safety_margin)
     }
 }
 
@@ -231,210 +343,14 @@ fn default_grace(safety_margin: Duration) -> Duration {
     (safety_margin * 3 / 4).min(DEFAULT_GRACE_MAX)
 }
 
-/// How long this client certainly holds the lock, minus the safety margin.
-#[expect(clippy::disallowed_methods, reason = "a lease runs out by the clock")]
-fn remaining_lease(term: &Term, safety_margin: Duration) -> Option<Duration> {
-    let left = term.valid_until() - Instant::now();
-    left.checked_sub(safety_margin)
-        .filter(|left| !left.is_zero())
-}
-
-/// Returns when the lock is lost, or when it might not be renewed in time.
-async fn wait_for_lease_end(term: &Term, safety_margin: Duration) {
-    while let Some(left) = remaining_lease(term, safety_margin) {
-        // The loop condition decides in both cases.
-        let _lost = tokio::time::timeout(left, term.lost()).await;
-    }
-}
-
-/// Without a duration, this waits forever.
-async fn sleep_if_some(duration: Option<Duration>) {
-    match duration {
-        Some(duration) => tokio::time::sleep(duration).await,
-        None => pending().await,
-    }
-}
-
-/// The running command.
-struct ChildCommand<'a> {
-    child: Child,
-    pid: Pid,
-    runner: &'a CommandRunner<'a>,
-    interruption: Option<Interruption>,
-}
-
-impl<'a> ChildCommand<'a> {
-    fn new(child: Child, runner: &'a CommandRunner<'a>) -> Self {
-        let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
-        let pid = pid
-            .and_then(Pid::from_raw)
-            .expect("a new process has an id");
-        Self {
-            child,
-            pid,
-            runner,
-            interruption: None,
+/// The wait begins with this call. A term without a session has ended, so nothing changes.
+fn wait_for_validity_change(session: Option<&SessionRef>) -> impl Future<Output = ()> {
+    let changed = session.map(SessionRef::validity_changed);
+    async {
+        match changed {
+            Some(changed) => changed.await,
+            None => pending().await,
         }
-    }
-
-    /// Waits until the command ends. If the lock is lost, zk ends the command.
-    async fn wait(
-        &mut self,
-        term: &Term,
-        signals: &mut TerminationSignals,
-        mut jobs: JobControlSignals,
-    ) -> Result<ExitStatus> {
-        let safety_margin = self.runner.safety_margin;
-        let mut timeout = pin!(sleep_if_some(self.runner.timeout));
-        // This time begins with the first poll, which follows the first signal.
-        let mut kill_delay = pin!(sleep_if_some(self.runner.kill_delay));
-        loop {
-            let is_signalled = self.interruption.is_some();
-            if self.is_blocked_on_terminal() {
-                let what = "the command tries to read from the terminal, which needs --foreground";
-                print_notice(self.runner.json, format_args!("{what}; ending the command"));
-                return self.terminate(Interruption::Terminal).await;
-            }
-            tokio::select! {
-                biased;
-                status = self.wait_for_exit(is_signalled) => return Ok(status?),
-                () = wait_for_lease_end(term, safety_margin) => {
-                    self.runner.report_loss(term, "ending the command");
-                    return self.terminate(Interruption::Loss).await;
-                }
-                signal = signals.next() => self.interrupt(signal, Interruption::Signal),
-                () = &mut timeout, if !is_signalled => {
-                    self.interrupt(Signal::TERM, Interruption::Timeout);
-                }
-                () = &mut kill_delay, if is_signalled => {
-                    self.send_signal(Signal::KILL);
-                    return Ok(self.child.wait().await?);
-                }
-                () = jobs.sigtstp.recv() => {
-                    self.suspend()?;
-                    if !term.valid_until().elapsed().is_zero() {
-                        let what = format_args!(
-                            "{} may be lost, because zk was stopped for too long; ending the \
-                             command",
-                            self.runner.path
-                        );
-                        print_notice(self.runner.json, what);
-                        return self.terminate(Interruption::Loss).await;
-                    }
-                    self.send_signal(Signal::CONT);
-                }
-                _ = jobs.sigchld.recv() => {}
-            }
-        }
-    }
-
-    /// Stops the command and then zk, as ^Z does. The command must not run while zk cannot renew
-    /// the lock. Returns when zk continues.
-    fn suspend(&self) -> Result {
-        self.send_signal(Signal::STOP);
-        Ok(kill_process(getpid(), Signal::STOP).map_err(io::Error::from)?)
-    }
-
-    /// Whether the system has stopped the command because it tried to use the terminal from the
-    /// background.
-    fn is_blocked_on_terminal(&self) -> bool {
-        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-        // The call fails if the command has ended.
-        let status = waitid(WaitId::Pid(self.pid), options).ok().flatten();
-        let signal = status.and_then(|status| status.stopping_signal());
-        signal.is_some_and(|signal| {
-            [Signal::TTIN, Signal::TTOU]
-                .map(Signal::as_raw)
-                .contains(&signal)
-        })
-    }
-
-    /// Waits until the command ends. After a signal, it also waits for the other processes in the
-    /// command's group. Cancel-safe.
-    async fn wait_for_exit(&mut self, is_signalled: bool) -> io::Result<ExitStatus> {
-        let status = self.child.wait().await?;
-        if is_signalled {
-            let grace = self.runner.args.grace.unwrap_or(DEFAULT_GRACE_MAX);
-            let gone = tokio::time::timeout(grace, self.wait_for_group_exit());
-            if gone.await.is_err() {
-                self.send_signal(Signal::KILL);
-            }
-        }
-        Ok(status)
-    }
-
-    fn interrupt(&mut self, signal: Signal, reason: Interruption) {
-        // A loss counts also after a signal.
-        if self.interruption.is_none() || matches!(reason, Interruption::Loss) {
-            self.interruption = Some(reason);
-        }
-        self.send_signal(signal);
-        // A stopped process receives the signal only when it continues.
-        self.send_signal(Signal::CONT);
-    }
-
-    /// Sends SIGTERM, and SIGKILL to the processes that remain after the grace period.
-    async fn terminate(&mut self, reason: Interruption) -> Result<ExitStatus> {
-        self.interrupt(Signal::TERM, reason);
-        let grace = self.runner.args.grace;
-        let grace = grace.unwrap_or(default_grace(self.runner.safety_margin));
-        let all = async {
-            self.child.wait().await?;
-            self.wait_for_group_exit().await;
-            io::Result::Ok(())
-        };
-        if tokio::time::timeout(grace, all).await.is_err() {
-            self.send_signal(Signal::KILL);
-        }
-        Ok(self.child.wait().await?)
-    }
-
-    /// Waits until the command's group has ended. Returns at once if the command is in zk's own
-    /// group.
-    async fn wait_for_group_exit(&self) {
-        if self.runner.args.foreground {
-            return;
-        }
-        let group = self.pid;
-        loop {
-            // If zk is the first process of a container, it becomes the parent of orphaned
-            // processes and must collect them.
-            let ended = WaitIdOptions::EXITED | WaitIdOptions::NOHANG;
-            while let Ok(Some(_)) = waitid(WaitId::Pgid(Some(group)), ended) {}
-            if test_kill_process_group(group) == Err(rustix::io::Errno::SRCH) {
-                return;
-            }
-            tokio::time::sleep(PROCESS_GROUP_POLL_INTERVAL).await;
-        }
-    }
-
-    /// Sends a signal to the command's group, or only to the command if it is in zk's group. If the
-    /// process has already ended, this is not an error.
-    fn send_signal(&self, signal: Signal) {
-        let sent = if !self.runner.args.foreground {
-            kill_process_group(self.pid, signal)
-        } else if self.child.id().is_some() {
-            kill_process(self.pid, signal)
-        } else {
-            Ok(())
-        };
-        match sent {
-            Ok(()) | Err(rustix::io::Errno::SRCH) => {}
-            Err(error) => {
-                print_notice(
-                    self.runner.json,
-                    format_args!("cannot send a signal to the command: {error}"),
-                );
-            }
-        }
-    }
-}
-
-fn exit_code_for_status(status: ExitStatus) -> u8 {
-    match (status.code(), status.signal()) {
-        (Some(code), _) => u8::try_from(code).unwrap_or(u8::MAX),
-        (None, Some(signal)) => exit_code_for_signal(signal),
-        (None, None) => u8::MAX,
     }
 }
 
@@ -447,7 +363,7 @@ pub(crate) fn exit_code_for_signal(signal: i32) -> u8 {
 struct JobControlSignals {
     /// ^Z was pressed.
     sigtstp: SignalListener,
-    /// The command has ended, or was stopped.
+    /// The supervisor has ended, or was stopped.
     sigchld: tokio::signal::unix::Signal,
 }
 

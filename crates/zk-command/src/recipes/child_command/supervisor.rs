@@ -1,181 +1,149 @@
-//! Kills the command if zk dies, because nothing else renews the lock or notices its loss.
+//! The supervisor is the parent of the [monitor](super::monitor). If the monitor dies, the
+//! supervisor inherits the processes of the command, and kills them.
 //!
-//! zk starts its own binary twice. The *launcher* waits, and then becomes the command. The
-//! *supervisor* waits for the end of a pipe, which the system closes when zk dies.
-//!
-//! ```text
-//! zk ─┬─ 1. starts ──► launcher ─ waits ──────────── 4. exec ──► command
-//!     ├─ 2. starts ──► supervisor ─ reads the pipe ─│─ at its end: SIGKILL ─┘
-//!     └─ 3. sends the standard input ───────────────┘
-//! ```
-//!
-//! So the command never runs without a supervisor, and it is still a child of zk. A launcher whose
-//! zk has died exits. The supervisor gives no grace period: zk may have used up a part of it
-//! already, or may have closed its session in a panic.
+//! zk cannot do this itself. It can have other descendants, such as those that an earlier run of
+//! `zk cron` has left behind, and nothing would show to which command an orphan belongs.
 
-use std::env;
-use std::ffi::OsString;
-use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
-use std::mem::MaybeUninit;
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::io;
+use std::net::Shutdown;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
-use rustix::cmsg_space;
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
-    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+use rustix::io::{Errno, retry_on_intr};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait, waitpid};
+use serde::Serialize;
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::signal::unix::{SignalKind, signal};
+use zk_client::__private::time_since_boot;
+
+use super::alarm::Alarm;
+use super::descendants::Descendants;
+use super::helpers::{
+    MONITOR_NAME, SUPERVISOR_NAME, helper_command, leave_group_of_zk, spawn_process,
 };
-use rustix::process::{Pid, Signal, kill_process, kill_process_group};
-
-use super::{EXIT_CANNOT_RUN, EXIT_NOT_FOUND};
-use crate::credentials::SECRET_VARIABLES;
-use crate::error::{Result, print_notice, usage_error};
-use crate::runtime::block_on;
+use super::processes::PROCESS_POLL_INTERVAL;
+use super::protocol::{Report, encode_line, send_stdin};
+use crate::error::Result;
 use crate::signals::TerminationSignals;
 
-/// The names under which zk starts its own binary.
-const LAUNCHER_NAME: &str = "zk-launcher";
-const SUPERVISOR_NAME: &str = "zk-supervisor";
-
-/// Runs the launcher or the supervisor, if this process has one of their names.
-pub(crate) fn run_own_process(words: &[OsString]) -> Option<Result<u8>> {
-    match words {
-        [name, json, program, arguments @ ..] if name == LAUNCHER_NAME => {
-            Some(launch(json == "true", program, arguments))
-        }
-        [name, foreground, pid] if name == SUPERVISOR_NAME => {
-            Some(supervise(foreground == "true", pid))
-        }
-        _ => None,
-    }
-}
-
-/// Returns the command line of the launcher, and the socket at which it waits.
-pub(super) fn launcher_command(json: bool, command: &[OsString]) -> Result<(Command, UnixStream)> {
-    let (socket, launcher_socket) = UnixStream::pair()?;
-    let mut launcher = own_command(LAUNCHER_NAME)?;
-    launcher.arg(json.to_string()).args(command);
-    launcher.stdin(OwnedFd::from(launcher_socket));
-    Ok((launcher, socket))
-}
-
-/// The running supervisor. If it is dropped, it kills the command first.
+/// The supervisor as zk sees it, with the connection to the monitor. If this value is dropped while
+/// the command runs, it kills the command and waits for its end.
 pub(super) struct Supervisor {
-    process: Child,
-    launcher_socket: UnixStream,
+    /// `None` after the process has ended, because the system can then reuse the id.
+    pid: Option<Pid>,
+    socket: UnixStream,
+    reports: Lines<BufReader<OwnedReadHalf>>,
+    orders: OwnedWriteHalf,
 }
 
 impl Supervisor {
-    /// Starts the supervisor of a launcher, and then lets the launcher run the command.
-    pub(super) fn start(pid: Pid, foreground: bool, launcher_socket: UnixStream) -> Result<Self> {
-        let mut command = own_command(SUPERVISOR_NAME)?;
-        command.args([foreground.to_string(), pid.as_raw_nonzero().to_string()]);
-        // A signal to the group of zk, or to that of the command, must not end the supervisor.
-        command.process_group(0).stdin(Stdio::piped());
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-        let supervisor = Self {
-            process: command.spawn()?,
-            launcher_socket,
-        };
-        match send_stdin(&supervisor.launcher_socket) {
-            // A signal has ended the launcher, and its exit status shows that.
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => {}
-            sent => sent?,
-        }
-        Ok(supervisor)
+    /// Starts the helpers. The command inherits `variables`, and waits for its plan.
+    pub(super) fn start(foreground: bool, variables: &[(&str, String)]) -> io::Result<Self> {
+        let (socket, monitor_socket) = UnixStream::pair()?;
+        send_stdin(&socket, io::stdin())?;
+        socket.set_nonblocking(true)?;
+        let (reports, orders) = tokio::net::UnixStream::from_std(socket.try_clone()?)?.into_split();
+
+        let mut command = helper_command(SUPERVISOR_NAME, foreground)?;
+        command.arg(foreground.to_string());
+        command.envs(variables.iter().cloned());
+        command.stdin(OwnedFd::from(monitor_socket));
+        Ok(Self {
+            pid: Some(spawn_process(&mut command)?),
+            socket,
+            reports: BufReader::new(reports).lines(),
+            orders,
+        })
     }
 
-    /// Ends the supervisor. The processes that the command has left behind continue.
-    pub(super) fn dismiss(mut self) -> Result {
-        self.process.kill()?;
-        // `wait` closes the pipe, but a killed process does nothing any more.
-        Ok(self.process.wait().map(drop)?)
+    pub(super) async fn send(&mut self, message: &impl Serialize) {
+        // If the helpers have ended, `next_report` shows that.
+        let _closed = self.orders.write_all(&encode_line(message)).await;
+    }
+
+    /// Returns `None` when all helpers have ended. Each of them keeps the socket open until it has
+    /// done its part. Cancel-safe.
+    pub(super) async fn next_report(&mut self) -> Option<Report> {
+        loop {
+            // The read fails with a reset if the helpers have left an order unread.
+            let line = self.reports.next_line().await.ok()??;
+            // A monitor that is killed can leave half a line.
+            if let Ok(report) = serde_json::from_str(&line) {
+                return Some(report);
+            }
+        }
+    }
+
+    /// Continues the supervisor if it is stopped. Returns whether it is still alive.
+    pub(super) fn keep_running(&mut self) -> bool {
+        let Some(pid) = self.pid else {
+            return false;
+        };
+        match waitpid(Some(pid), WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+            Ok(None) => {}
+            Ok(Some((_, status))) if status.stopped() => _ = kill_process(pid, Signal::CONT),
+            // As the first process of a container, zk may have reaped it already.
+            Ok(Some(_)) | Err(_) => self.pid = None,
+        }
+        self.pid.is_some()
     }
 }
 
 impl Drop for Supervisor {
+    /// The caller may release the lock as soon as this returns. Each step fails only if the helpers
+    /// have ended.
     fn drop(&mut self) {
-        // This closes the pipe. The caller may release the lock as soon as this returns.
-        let _status = self.process.wait();
+        self.keep_running();
+        let _closed = self.socket.shutdown(Shutdown::Write);
+        let _closed = self.socket.set_nonblocking(false);
+        let _closed = io::copy(&mut self.socket, &mut io::sink());
+        if let Some(pid) = self.pid {
+            let _reaped = retry_on_intr(|| waitpid(Some(pid), WaitOptions::empty()));
+        }
     }
 }
 
-/// A command that runs the binary of this process, without its passwords.
-fn own_command(name: &str) -> io::Result<Command> {
-    // Linux's link still works after an upgrade has replaced the file.
-    let link = Path::new("/proc/self/exe");
-    let binary = if link.exists() {
-        link.to_owned()
-    } else {
-        env::current_exe().or_else(|error| env::args_os().next().map(PathBuf::from).ok_or(error))?
-    };
-    let mut command = Command::new(binary);
-    command.arg0(name);
-    for variable in SECRET_VARIABLES {
-        command.env_remove(variable);
+/// The supervisor's process. The monitor inherits its standard input, which is the socket to zk.
+pub(super) async fn supervise(foreground: bool) -> Result<u8> {
+    // A SIGTERM to all processes of a service must not end a helper.
+    let _handlers = TerminationSignals::listen()?;
+    let mut sigchld = signal(SignalKind::child())?;
+    let mut alarm = Alarm::new()?;
+    alarm.set(time_since_boot() + STOPPED_TIME_MAX)?;
+    let descendants = Descendants::adopt();
+
+    let mut command = helper_command(MONITOR_NAME, foreground)?;
+    let mut monitor = Some(spawn_process(command.arg(foreground.to_string()))?);
+    if foreground {
+        leave_group_of_zk()?;
     }
-    Ok(command)
+    loop {
+        match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+            Ok(Some((pid, status))) if Some(pid) == monitor => match status.exit_status() {
+                Some(0) => return Ok(0),
+                _ if status.stopped() => _ = kill_process(pid, Signal::CONT),
+                _ => monitor = None,
+            },
+            Ok(Some(_)) => {}
+            Err(Errno::CHILD) => return Ok(0),
+            Err(error) => return Err(io::Error::from(error).into()),
+            Ok(None) => {
+                if let (None, Some(descendants)) = (monitor, &descendants) {
+                    // A process of another user must end by itself.
+                    let _refused = descendants.send_signal(Signal::KILL, None);
+                }
+                // The alarm rings only if this process is stopped, and so cannot postpone it.
+                alarm.set(time_since_boot() + STOPPED_TIME_MAX)?;
+                let pause = match monitor {
+                    Some(_) => STOPPED_TIME_MAX / 2,
+                    None => PROCESS_POLL_INTERVAL,
+                };
+                let _elapsed = tokio::time::timeout(pause, sigchld.recv()).await;
+            }
+        }
+    }
 }
 
-/// The launcher. It returns only if the command cannot run.
-fn launch(json: bool, program: &OsString, arguments: &[OsString]) -> Result<u8> {
-    let Some(stdin) = receive_stdin()? else {
-        return Ok(EXIT_CANNOT_RUN);
-    };
-    let error = Command::new(program).args(arguments).stdin(stdin).exec();
-    print_notice(json, format_args!("{}: {error}", program.display()));
-    Ok(match error.kind() {
-        ErrorKind::NotFound => EXIT_NOT_FOUND,
-        _ => EXIT_CANNOT_RUN,
-    })
-}
-
-/// The supervisor.
-fn supervise(foreground: bool, pid: &OsString) -> Result<u8> {
-    let pid = pid.to_str().and_then(|pid| pid.parse::<u32>().ok());
-    let Some(pid) = pid.and_then(|pid| Pid::from_raw(pid.try_into().ok()?)) else {
-        return usage_error("expected the id of a process");
-    };
-    // A SIGTERM to all processes of a service must not end the supervisor. The handlers stay
-    // installed. If they cannot be installed, the supervisor works without them.
-    let _handlers = block_on(async { TerminationSignals::listen() });
-    // zk writes nothing. After an error too, nothing shows any more that zk is alive.
-    let _end = io::copy(&mut io::stdin(), &mut io::sink());
-    let killed = if foreground {
-        kill_process(pid, Signal::KILL)
-    } else {
-        kill_process_group(pid, Signal::KILL)
-    };
-    Ok(killed.map(|()| 0).map_err(io::Error::from)?)
-}
-
-/// The socket takes the place of the launcher's standard input, so the real one arrives through it.
-fn send_stdin(socket: &UnixStream) -> io::Result<()> {
-    let stdin = io::stdin();
-    let descriptors = [stdin.as_fd()];
-    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    let fits = control.push(SendAncillaryMessage::ScmRights(&descriptors));
-    assert!(fits, "the buffer has room for one descriptor");
-    let data = [IoSlice::new(&[0])];
-    sendmsg(socket, &data, &mut control, SendFlags::empty())?;
-    Ok(())
-}
-
-/// Returns `None` if zk has died or has given up.
-fn receive_stdin() -> io::Result<Option<OwnedFd>> {
-    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    let mut byte = [0];
-    let mut data = [IoSliceMut::new(&mut byte)];
-    recvmsg(io::stdin(), &mut data, &mut control, RecvFlags::empty())?;
-    let received = control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
-        _ => None,
-    });
-    // Unlike the received descriptor, its copy does not stay open in the command.
-    received.map(|stdin| stdin.try_clone()).transpose()
-}
+const STOPPED_TIME_MAX: Duration = Duration::from_millis(500);
