@@ -44,7 +44,7 @@ use multi::PartialMulti;
 use outstanding_changes::{OutstandingChanges, PendingNode};
 use quotas::OutstandingQuotas;
 use search_budget::SearchBudget;
-use tree_growth::{GrowthKind, TreeGrowth};
+use tree_growth::{GrowthKind, NodeGrowth, TreeGrowth};
 
 /// Znodes that clients cannot delete.
 const UNDELETABLE_PATHS: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", "/zookeeper/config"];
@@ -406,8 +406,12 @@ impl PrepProcessor {
                     let name_bytes = name_length(&path);
                     let before = size::body_bytes(name_bytes + node.data_bytes);
                     let after = size::body_bytes(name_bytes + data_bytes);
-                    let kind = GrowthKind::of(self.ephemeral_owner(&node), false);
-                    self.growth.record(size_change(before, after), kind);
+                    self.growth.record(NodeGrowth {
+                        count: 0,
+                        bytes: size_change(before, after),
+                        length: bytes,
+                        kind: GrowthKind::of(self.ephemeral_owner(&node), false),
+                    });
                 }
                 let when = (zxid, context.time_ms);
                 self.outstanding
@@ -495,19 +499,20 @@ impl PrepProcessor {
             None => EphemeralOwner::Persistent,
         };
         let has_extras = kind != EphemeralOwner::Persistent;
-        let mut added_bytes = size::znode_bytes(name_length(&path) + data_bytes, has_extras)
-            + size::extras_growth(&parent.stat);
-        let shared_acl = if *parent.acl == *acl {
-            parent.acl.clone()
+        let length = name_length(&path) + data_bytes;
+        let node_bytes = size::znode_bytes(length, has_extras) + size::extras_growth(&parent.stat);
+        let (shared_acl, acl_bytes) = if *parent.acl == *acl {
+            (parent.acl.clone(), 0)
         } else {
-            added_bytes += context.tree.acl_growth(&acl);
-            acl.as_slice().into()
+            (acl.as_slice().into(), context.tree.acl_growth(&acl))
         };
         let is_directory = data_bytes == 0 && !mode.is_sequential();
-        self.growth.record(
-            size_change(0, added_bytes),
-            GrowthKind::of(kind, is_directory),
-        );
+        self.growth.record(NodeGrowth {
+            count: 1,
+            bytes: size_change(0, node_bytes + acl_bytes),
+            length: size_change(0, length + acl_bytes),
+            kind: GrowthKind::of(kind, is_directory),
+        });
         let parent_cversion = cversion.wrapping_add(1);
         let parent_path = path.get(..parent_end).unwrap_or("/");
         self.outstanding
@@ -610,9 +615,13 @@ impl PrepProcessor {
         for (path, node) in siblings {
             let (path, bytes) = (path.as_ref(), size_change(node.data_bytes, 0));
             let has_extras = size::needs_extras(&node.stat);
-            let freed_bytes = size::znode_bytes(name_length(path) + node.data_bytes, has_extras);
-            self.growth
-                .record(size_change(freed_bytes, 0), GrowthKind::Data);
+            let length = name_length(path) + node.data_bytes;
+            self.growth.record(NodeGrowth {
+                count: -1,
+                bytes: size_change(size::znode_bytes(length, has_extras), 0),
+                length: size_change(length, 0),
+                kind: GrowthKind::of(self.ephemeral_owner(node), false),
+            });
             self.outstanding.delete(zxid, path, node);
             self.quotas
                 .record_change(tree, zxid, path, (-1, bytes), None);
@@ -633,8 +642,13 @@ impl PrepProcessor {
         context.check_permission(&node.acl, Perms::ADMIN)?;
         let version = next_version(node.stat.aversion, version)?;
         let added_bytes = context.tree.acl_growth(&acl) + size::extras_growth(&node.stat);
-        self.growth
-            .record(size_change(0, added_bytes), GrowthKind::Metadata);
+        let bytes = size_change(0, added_bytes);
+        self.growth.record(NodeGrowth {
+            count: 0,
+            bytes,
+            length: bytes,
+            kind: GrowthKind::Metadata,
+        });
         self.outstanding.update(zxid, &path, node, |node| {
             node.stat.aversion = version;
             node.acl = acl.as_slice().into();

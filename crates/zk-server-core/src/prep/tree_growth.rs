@@ -10,6 +10,13 @@
 //! | also empty containers | 97.5 % |
 //! | also directories or ACLs | 95 % |
 //! | other data | 90 % |
+//! | a move, with at most 64 bytes more for each znode | 95 % |
+//! | a move, with at most 128 bytes more for each znode | 92.5 % |
+//!
+//! A *move* creates znodes that outlast their session, and deletes at least as many. A job queue
+//! needs one for each retry. The first retry adds a field, and later ones only lengthen the name
+//! for a while, so these still fit when the first ones have used their part. Deleted ephemerals do
+//! not pay for a move, or the claims of the jobs would turn the whole reserve into data.
 //!
 //! The share shrinks with the free space and with the session's ephemerals, so a leak leaves room
 //! for other sessions (dynamic thresholds: Choudhury and Hahne, 1998).
@@ -21,6 +28,10 @@ use zk_proto::{EphemeralOwner, Zxid};
 /// One session may use this fraction of the free reserve.
 const RESERVE_SHARES: u64 = 32;
 
+/// By how many bytes a move may lengthen the name and the data of a znode, in each row.
+const SHORT_MOVE_BYTES_MAX: i64 = 64;
+const MOVE_BYTES_MAX: i64 = 128;
+
 /// A row of the table. The last kind among the changes of a request counts.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum GrowthKind {
@@ -29,6 +40,8 @@ pub(super) enum GrowthKind {
     Container,
     /// A new znode without data and without a sequence number, or a new ACL.
     Metadata,
+    /// A move that adds some data.
+    Move,
     Data,
 }
 
@@ -43,11 +56,35 @@ impl GrowthKind {
     }
 }
 
+/// The changes of a request to znodes that outlast their session.
+#[derive(Debug, Default)]
+struct PersistentChanges {
+    creates: i64,
+    deletes: i64,
+    /// The growth of the tree.
+    bytes: i64,
+    /// The growth of the names, the data and the ACLs, without the rounding of allocations.
+    length: i64,
+}
+
+/// A change of one znode.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct NodeGrowth {
+    /// 1 for a create, −1 for a delete, and otherwise 0.
+    pub(super) count: i64,
+    /// The growth of the tree.
+    pub(super) bytes: i64,
+    /// The growth of the name, the data and the ACL.
+    pub(super) length: i64,
+    pub(super) kind: GrowthKind,
+}
+
 /// The bytes that outstanding transactions add to the tree. They are negative for deletions.
 #[derive(Debug, Default)]
 pub(super) struct TreeGrowth {
     request_bytes: i64,
     request_kind: GrowthKind,
+    persistent: PersistentChanges,
     txns: VecDeque<(Zxid, i64)>,
     /// The sum of `txns`.
     txn_bytes: i64,
@@ -55,15 +92,41 @@ pub(super) struct TreeGrowth {
 
 impl TreeGrowth {
     /// Counts a change of the current request.
-    pub(super) fn record(&mut self, bytes: i64, kind: GrowthKind) {
-        self.request_bytes += bytes;
-        if bytes > 0 {
-            self.request_kind = self.request_kind.max(kind);
+    pub(super) fn record(&mut self, change: NodeGrowth) {
+        self.request_bytes += change.bytes;
+        if change.bytes > 0 {
+            self.request_kind = self.request_kind.max(change.kind);
+        }
+        if change.kind != GrowthKind::Ephemeral {
+            self.persistent.creates += change.count.max(0);
+            self.persistent.deletes -= change.count.min(0);
+            self.persistent.bytes += change.bytes;
+            self.persistent.length += change.length;
         }
     }
 
     pub(super) const fn is_growing(&self) -> bool {
-        self.request_bytes > 0
+        self.request_bytes > 0 || self.is_growing_move()
+    }
+
+    const fn is_growing_move(&self) -> bool {
+        let changes = &self.persistent;
+        changes.creates > 0 && changes.creates <= changes.deletes && changes.bytes > 0
+    }
+
+    /// The row of the table for the current request.
+    fn kind(&self) -> GrowthKind {
+        let changes = &self.persistent;
+        let adds_ephemerals = self.request_bytes > changes.bytes;
+        if !self.is_growing_move() || adds_ephemerals {
+            self.request_kind
+        } else if changes.length <= changes.creates * SHORT_MOVE_BYTES_MAX {
+            self.request_kind.min(GrowthKind::Metadata)
+        } else if changes.length <= changes.creates * MOVE_BYTES_MAX {
+            self.request_kind.min(GrowthKind::Move)
+        } else {
+            self.request_kind
+        }
     }
 
     /// Whether the growth of the current request fits. `ephemerals` returns the number of its
@@ -76,9 +139,10 @@ impl TreeGrowth {
     ) -> bool {
         let used = tree_bytes.saturating_add_signed(self.txn_bytes + self.request_bytes);
         let free = limit.saturating_sub(used);
-        match self.request_kind {
+        match self.kind() {
             _ if free > limit / 10 => true,
             GrowthKind::Data => false,
+            GrowthKind::Move => free > limit / 40 * 3,
             GrowthKind::Metadata => free > limit / 20,
             GrowthKind::Container => free > limit / 40,
             GrowthKind::Ephemeral => {
@@ -94,6 +158,7 @@ impl TreeGrowth {
     pub(super) fn reset_request(&mut self) {
         self.request_bytes = 0;
         self.request_kind = GrowthKind::default();
+        self.persistent = PersistentChanges::default();
     }
 
     /// Keeps the changes of the current request until its transaction is applied.

@@ -93,3 +93,28 @@ fn exchanging_acls_does_not_pass_the_limit() {
     harness.flush();
     assert!(harness.server.tree().memory_bytes() < LIMIT_BYTES);
 }
+
+#[test]
+fn a_move_may_use_a_part_of_the_reserve_even_if_it_frees_an_ephemeral() {
+    for (added_bytes, thousandths_max) in [(60, 950), (120, 925), (200, 900)] {
+        let (mut harness, client) = fill_tree(|path| create_with_data_request(path, "x"));
+        let before = harness.server.tree().memory_bytes();
+        let suffix = "x".repeat(added_bytes);
+        for number in 0..400 {
+            let Request::Create(create) =
+                create_with_data_request(&format!("/{number}{suffix}"), "x")
+            else {
+                unreachable!()
+            };
+            let old = delete_op(&format!("/{number}"));
+            harness.send(&client, create_ephemeral_request("/claim"));
+            let ops = [old, delete_op("/claim"), MultiOp::Create(create)];
+            harness.send(&client, Request::Multi(ops.into()));
+            harness.flush();
+            harness.take_effects();
+        }
+        let bytes = harness.server.tree().memory_bytes();
+        let bytes_max = LIMIT_BYTES * thousandths_max / 1000;
+        assert!(bytes.abs_diff(bytes_max) < 1000, "{before} {bytes}");
+    }
+}
