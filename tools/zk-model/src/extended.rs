@@ -48,7 +48,12 @@ impl TxnDraft<'_> {
             ExtendedOp::CheckStat { version, stat, .. } => {
                 let state = self.readable(path)?;
                 check_version(state.version, *version)?;
-                let mut fields = fields_of(stat).into_iter().zip(fields_of(&state.stat()));
+                let mut stat = *stat;
+                if stat.num_children <= -2 - state.stat().num_children {
+                    // −2 − n allows at most n children.
+                    stat.num_children = -1;
+                }
+                let mut fields = fields_of(&stat).into_iter().zip(fields_of(&state.stat()));
                 let is_same = fields.all(|(expected, found)| [-1, found].contains(&expected));
                 is_same
                     .then_some(Response::Empty)

@@ -186,8 +186,13 @@ pub(super) fn data_of(tree: &Tree, path: &str, node: &PendingNode) -> Bytes {
         .unwrap_or_default()
 }
 
-/// Whether each field that is not −1 has the value in `stat`.
+/// Whether each field that is not −1 has the value in `stat`. A number of children of −2 − n
+/// matches any number up to n.
 fn matches_stat(expected: &Stat, stat: &Stat) -> bool {
+    let mut expected = *expected;
+    if expected.num_children < -1 && stat.num_children <= -2 - expected.num_children {
+        expected.num_children = -1;
+    }
     let fields = |stat: &Stat| {
         let zxids = [stat.czxid, stat.mzxid, stat.pzxid].map(|Zxid(zxid)| zxid);
         let ints = [
@@ -200,7 +205,7 @@ fn matches_stat(expected: &Stat, stat: &Stat) -> bool {
         let longs = [stat.ctime, stat.mtime, stat.ephemeral_owner];
         zxids.into_iter().chain(ints.map(i64::from)).chain(longs)
     };
-    fields(expected)
+    fields(&expected)
         .zip(fields(stat))
         .all(|(expected, found)| expected == -1 || expected == found)
 }

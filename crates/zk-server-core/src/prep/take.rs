@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 
 use zk_proto::path::{join, split};
 use zk_proto::{
-    Acl, ChildEntry, Create, CreateMode, ErrorCode, MultiOp, OpCode, Perms, Take, Writer as _,
+    Acl, ChildEntry, Create, CreateMode, EphemeralOwner, ErrorCode, MultiOp, OpCode, Perms, Take,
+    Writer as _,
 };
 
 use super::extended::{SHORT_PART_BYTES_MAX, SearchResult, check_copy, data_of, delete_op, set_op};
@@ -132,7 +133,12 @@ impl TakeSearch {
             return Ok(Some((entry, claim_op(claim, acl.clone()))));
         }
         budget.spend(node.data_bytes / BYTES_PER_STEP)?;
-        let content = (data_of(tree, &path, &node), prep.stat_of(&node));
+        let data = data_of(tree, &path, &node);
+        let is_ephemeral = matches!(prep.ephemeral_owner(&node), EphemeralOwner::Session(_));
+        if !may_remove_unread(&take.prefix, is_ephemeral, &data) {
+            return Err(ErrorCode::NOT_EMPTY);
+        }
+        let content = (data, prep.stat_of(&node));
         let entry = ChildEntry {
             name,
             node: Some(content),
@@ -149,6 +155,26 @@ impl TakeSearch {
         self.ops.push(set_op(receipt, data.into()));
         core::mem::take(&mut self.ops)
     }
+}
+
+/// Whether the leader may remove a child that the client has not read. With the prefixes of
+/// Curator's queues, the child must be a single item. The client decides about any other znode,
+/// because it may belong to somebody else, or contain more than the client has requested.
+fn may_remove_unread(prefix: &str, is_ephemeral: bool, data: &[u8]) -> bool {
+    match prefix {
+        "queue-" => !is_ephemeral && is_single_curator_item(data),
+        "qn-" => !is_ephemeral,
+        _ => true,
+    }
+}
+
+/// The version of the format, the tag of an item, its length, its bytes, and the tag of the end.
+fn is_single_curator_item(data: &[u8]) -> bool {
+    let [0, 1, 0, 1, 1, rest @ .., 2] = data else {
+        return false;
+    };
+    rest.split_first_chunk()
+        .is_some_and(|(length, item)| u32::from_be_bytes(*length) as usize == item.len())
 }
 
 const fn claim_op(path: String, acl: Vec<Acl>) -> MultiOp {

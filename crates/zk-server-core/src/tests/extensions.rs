@@ -551,3 +551,34 @@ fn a_take_removes_no_more_than_its_client_can_receive() {
         ErrorCode::NOT_EMPTY,
     );
 }
+
+#[test]
+fn a_take_removes_only_single_items_of_curators_queues() {
+    const ITEM: &str = "\0\x01\0\x01\x01\0\0\0\x01a\x02";
+    const TWO_ITEMS: &str = "\0\x01\0\x01\x01\0\0\0\x01a\x01\0\0\0\x01b\x02";
+    let (mut harness, client) = super::standalone::configured_harness(|_| {});
+    harness.create_all(&client, &["/q"]);
+    for (prefix, data, is_taken) in [
+        ("queue-", Some(ITEM), true),
+        ("queue-", Some(TWO_ITEMS), false),
+        ("queue-", Some("a value"), false),
+        ("qn-", Some("a value"), true),
+        ("qn-", None, false),
+        ("other-", None, true),
+    ] {
+        let path = format!("/q/{prefix}0000000001");
+        let create = match data {
+            Some(data) => create_with_data_request(&path, data),
+            None => super::create_ephemeral_request(&path),
+        };
+        harness.call_ok(&client, create);
+        let take = take_request("/q", prefix, "/");
+        if is_taken {
+            harness.call_ok(&client, take);
+        } else {
+            harness.assert_error(&client, take, ErrorCode::NOT_EMPTY);
+            harness.call_ok(&client, delete_request(&path));
+        }
+        assert!(!harness.has_node(&path));
+    }
+}
