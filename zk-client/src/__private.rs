@@ -25,6 +25,7 @@ pub use crate::ops::pages::PageNames;
 pub use crate::ops::pipeline::{PIPELINE_DEPTH, pipeline};
 pub use crate::ops::read_nodes::{CzxidFallback, PIN_PREFIX, ReadNodes};
 pub use crate::ops::retry::Retry;
+pub use crate::ops::stat_condition::StatCondition;
 pub use crate::ops::txn::TxnOwned;
 pub use crate::ops::value_node::{KEEP_NODE, ValueNode};
 pub use crate::ops::write_turns::WriteTurn;

@@ -17,6 +17,7 @@ use crate::ops::derived_acl::{self, AclRule};
 use crate::ops::leaf_acl::{self, LeafKind};
 use crate::ops::owned::OwnedNode;
 use crate::ops::retry::{Retry, RetryPolicy};
+use crate::ops::stat_condition::StatCondition;
 use crate::ops::write_turns::{self, WriteTurn};
 use crate::ops::{TxnOp, admin, commit_once, marker, tree, txn};
 
@@ -139,7 +140,13 @@ impl Handle {
     /// not sent.
     #[must_use]
     pub fn check_czxid(&self, path: &str, czxid: Zxid) -> TxnOp {
-        txn::check_czxid(self, path, czxid)
+        self.check_stat(path, StatCondition::Czxid(czxid))
+    }
+
+    /// Like [`check_czxid`](Self::check_czxid), for any condition.
+    #[must_use]
+    pub fn check_stat(&self, path: &str, condition: StatCondition) -> TxnOp {
+        txn::check_stat(self, path, condition)
     }
 
     /// Starts to count the attempts and the time of one operation.

@@ -25,6 +25,7 @@ mod read;
 pub(crate) mod read_nodes;
 pub(crate) mod retry;
 mod subtree_deletion;
+pub(crate) mod stat_condition;
 mod take;
 pub(crate) mod tree;
 pub(crate) mod txn;

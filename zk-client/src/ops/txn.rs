@@ -5,11 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use zk_proto::{
     CreateMode, ErrorCode, ExtendedOp, MultiOp, MultiResult, OpCode, ReadOp, Request, Response,
-    Stat, Zxid,
+    Stat,
 };
 
 use super::create::{Create, CreateOwned, parse_sequence_number};
 use super::read::{Check, Node, copy_if_small};
+use super::stat_condition::StatCondition;
 use super::write::{Delete, Set};
 use super::{create_loop, impl_operation};
 use crate::codec::IntoData;
@@ -75,22 +76,9 @@ impl From<Delete> for TxnOp {
     }
 }
 
-/// See [`Handle::check_czxid`].
-pub(crate) fn check_czxid(zk: &Handle, path: &str, czxid: Zxid) -> TxnOp {
-    // The server ignores each field that is -1.
-    let stat = Stat {
-        czxid,
-        mzxid: Zxid(-1),
-        pzxid: Zxid(-1),
-        ctime: -1,
-        mtime: -1,
-        version: -1,
-        cversion: -1,
-        aversion: -1,
-        ephemeral_owner: -1,
-        data_length: -1,
-        num_children: -1,
-    };
+/// See [`Handle::check_stat`].
+pub(crate) fn check_stat(zk: &Handle, path: &str, condition: StatCondition) -> TxnOp {
+    let stat = condition.to_stat();
     let version = ANY_VERSION;
     let path = zk.prepend_chroot(OpCode::CHECK_STAT, path.to_owned());
     TxnOp(path.map(|path| {
