@@ -14,6 +14,6 @@ pub use crate::layout::config::{
 pub use crate::layout::{
     Access, CRON_ELECTION, Contender, ContenderQueue, Family, ItemKey, JOB_QUEUE_PAUSE,
     JobDirectory, LockKind, LockRecipe, Position, REVOKE_REQUEST, Rank, SemaphoreDirectories,
-    format_instance, is_kazoo_lease_name, is_lease_name, is_reserved_name, is_service_instance,
-    parse_job_time,
+    format_instance, is_job_pause, is_kazoo_lease_name, is_lease_name, is_reserved_name,
+    is_service_instance, parse_job_time,
 };

@@ -5,11 +5,18 @@ use std::cell::Cell;
 use std::thread::LocalKey;
 use std::time::{Duration, SystemTime};
 
+use crate::support::clock::wall_clock_now;
 use crate::support::environment::{ACL_POLL_INTERVAL, NEXT_SEED, TIME_OF_DAY, ZNODE_VISITS};
 
 /// Runs `work` while the time of day stands still at `time`.
 pub fn with_time_of_day<T>(time: SystemTime, work: impl FnOnce() -> T) -> T {
     with_value(&TIME_OF_DAY, time, work)
+}
+
+/// The time of day that the recipes of this thread see.
+#[must_use]
+pub fn time_of_day() -> SystemTime {
+    wall_clock_now()
 }
 
 /// Runs `work` with random numbers that depend only on `seed`.

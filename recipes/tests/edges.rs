@@ -167,7 +167,7 @@ async fn an_idle_consumer_finds_an_item_that_was_unreadable_when_it_arrived() {
     assert!(run_until_blocked(zk, items.next()).await.is_none());
     let closed = [Acl::new(Perms::ADMIN, Id::new("world", "anyone"))];
     let item = zk
-        .create("/q/queue-", "")
+        .create("/q/queue-", b"\0\x01\0\x01\x01\0\0\0\x01a\x02")
         .sequential()
         .acl(closed)
         .await

@@ -37,6 +37,8 @@ mod parents;
 mod partition_view;
 mod protection;
 mod queue;
+mod queue_bounds;
+mod queue_foreign_znodes;
 mod quota;
 mod recreated_znodes;
 mod retry;

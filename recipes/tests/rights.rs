@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use zk_client::{Acl, Client, ErrorKind, Id, Outcome, Perms};
 use zk_recipes::queue::{QueueFormat, QueueOptions};
 use zk_recipes::{AtomicLong, Config, ConfigStore, Queue, Registry, Semaphore, ServiceInstance};
 use zk_testkit::{TestServer, client_builder};
 
-use crate::common::{or_timeout, start_server, start_with_client, use_test_runtime};
+use crate::common::{
+    connect_to, or_timeout, run_until_blocked, start_server, start_with_client, use_test_runtime,
+};
 use crate::warnings::record_warnings;
 
 pub(crate) const WITHOUT_ADMIN: Perms = Perms::ALL.difference(Perms::ADMIN);
@@ -164,16 +167,44 @@ async fn a_consumer_needs_only_the_rights_of_curators_consumer() {
 }
 
 #[tokio::test]
-async fn a_consumer_that_may_not_put_an_item_back_warns_of_its_loss() {
-    let (_server, zk) = start_with_consumer().await;
-    let log = record_warnings(async {
-        assert_eq!(
-            Queue::new(&zk, "/q").items().next().await.unwrap().unwrap(),
-            "a"
-        );
+async fn a_consumer_that_may_not_put_items_back_leaves_the_rest_of_a_znode() {
+    let (server, zk) = start_with_consumer().await;
+    for (zk, expected) in [(zk, "a"), (connect_to(&server).await, "b")] {
+        let item = or_timeout(Queue::new(&zk, "/q").items().next()).await;
+        assert_eq!(item.unwrap().unwrap(), expected);
         assert!(zk.close(Duration::MAX).await.session_closed);
-    });
-    assert!(log.await.contains("so it is lost"));
+    }
+}
+
+#[tokio::test]
+async fn a_consumer_that_may_only_delete_gets_a_znode_with_several_items_as_a_batch() {
+    let (_server, zk) = start_with_consumer().await;
+    let read_only = Acl::new(Perms::READ, Id::anyone());
+    zk.set_acl(FIRST_ITEM, [read_only]).await.unwrap();
+    let queue = Queue::new(&zk, "/q");
+    let error = or_timeout(queue.items().next()).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("use item_batches"), "{error}");
+    let batch = or_timeout(queue.item_batches(1).next()).await;
+    assert_eq!(batch.unwrap().unwrap(), ["a", "b"]);
+}
+
+#[tokio::test]
+async fn an_item_that_cannot_be_put_back_goes_to_the_next_stream() {
+    use_test_runtime();
+    let (_server, zk) = start_with_client().await;
+    let queue = Queue::new(&zk, "/q");
+    queue.put("a").await.unwrap();
+    let consumer = Acl::new(Perms::READ | Perms::DELETE, Id::anyone());
+    zk.set_acl("/q", [consumer]).await.unwrap();
+
+    let mut removing = queue.items();
+    while !queue.is_empty().await.unwrap() {
+        assert!(removing.next().now_or_never().is_none());
+    }
+    let mut waiting = queue.clone().items();
+    assert_eq!(run_until_blocked(&zk, waiting.next()).await, None);
+    drop(removing);
+    assert_eq!(or_timeout(waiting.next()).await.unwrap().unwrap(), "a");
 }
 
 #[tokio::test]

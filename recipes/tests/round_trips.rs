@@ -252,3 +252,17 @@ async fn expect_all_changes(server: &TestServer, builder: ClientBuilder) {
     drop(held_requests);
     assert_eq!(or_timeout(cache.reached(changed)).await.unwrap().len(), 40);
 }
+
+#[tokio::test]
+async fn a_question_to_a_queue_shares_its_round_with_a_sync() {
+    use_test_runtime();
+    let (_server, _zk, client) = start_direct_and_proxied().await;
+    let queue = zk_recipes::Queue::new(&client.zk, "/q");
+    let jobs = JobQueue::<u32>::new(&client.zk, "/jobs");
+    let count_syncs = || client.count_requests(OpCode::SYNC);
+    let before = count_syncs();
+    assert_eq!(queue.is_empty().await, Ok(true));
+    assert_eq!(count_syncs(), before + 1);
+    assert_eq!(count_rounds(&client, queue.len()).await, (Ok(0), 1));
+    assert_eq!(count_rounds(&client, jobs.stats()).await.1, 1);
+}

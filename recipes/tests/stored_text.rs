@@ -58,8 +58,10 @@ async fn warnings_and_errors_have_the_path_and_the_position_but_no_data() {
     let lease = TimeLease::new(&zk, "/lease", "a", std::time::Duration::from_secs(60));
     let lease_error = lease.try_acquire().await.unwrap_err();
 
-    let has_skipped_jobs =
-        wait_for_condition(|| log.read().matches("cannot decode the job").count() >= 2);
+    let has_skipped_jobs = wait_for_condition(|| {
+        let log = log.read();
+        log.contains("cannot decode the job") && log.contains("a znode that is no job")
+    });
     let jobs = JobQueue::<Login>::new(&zk, "/jobs");
     or_timeout(jobs.run(has_skipped_jobs, |_| async { Ok(()) }))
         .await

@@ -2,25 +2,30 @@
 //!
 //! Each action deletes the znode of the job under the name that it has listed. A worker's move
 //! deletes the same znode, so only one of the two succeeds, and no job is lost or doubled.
+//!
+//! A znode that only has the name of a job stays. The names in `ready` repeat if that directory is
+//! created again, so a deletion there depends on the czxid of the directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::join;
+use futures::future::{join, try_join};
 use futures::{StreamExt, TryStreamExt};
 use tracing::warn;
 use zk_client::__private::{PIPELINE_DEPTH, pipeline};
 use zk_client::ops::{Create, Delete};
-use zk_client::{ErrorKind, Handle, Txn};
+use zk_client::{ErrorKind, Handle, Txn, Zxid};
 
-use super::document::{JobDocument, JobUpdate};
+use super::document::{JobDocument, JobUpdate, is_job_node};
 use super::record::id_of_timed_job;
 use super::store::{JobStore, JobTarget};
 use super::{JobQueue, JobState};
 use crate::error::{Error, Result, is_write_conflict};
-use crate::layout::JobDirectory;
+use crate::layout::{JobDirectory, is_generated_job_name, is_item_kind};
+use crate::queue::item_node::{CommitEnd, ExpectedNode, commit_if_present};
 use crate::queue::state::is_missing;
 use crate::support::arguments::invalid_argument;
 use crate::support::attempts::RetryExt;
+use crate::support::early_read::EarlyRead;
 
 /// The most jobs that an action changes together. Their reads take one round trip.
 pub(super) const ACTION_JOBS_MAX: usize = PIPELINE_DEPTH;
@@ -53,7 +58,7 @@ impl JobProgress {
         let mut refusals = self.refusals.into_iter();
         let first = refusals.next();
         for error in refusals {
-            warn!(%error, "cannot retry a job, so it stays where it is");
+            warn!(%error, "cannot change a job, so it stays where it is");
         }
         first.map_or(Ok(self.changed), |error| Err(error.into()))
     }
@@ -72,14 +77,14 @@ pub async fn change_all_jobs<T>(
 ) -> Result<JobProgress> {
     let store = &queue.store;
     let directory = directory_for(action, state)?;
-    let zk = store.begin_action().await?;
-    let mut names = store.list_job_names(&zk, directory).await?;
+    let call = store.begin_action(action, JobSelection::All).await?;
+    let mut names = store.list_job_names(&call.zk, directory).await?;
     if action == JobAction::Delete {
         // The workers take the first jobs, so a purge from the other end meets them only once.
         names.reverse();
     }
     store
-        .change_in_batches(&zk, action, directory, &names, on_progress)
+        .change_in_batches(&call, directory, &names, on_progress)
         .await
 }
 
@@ -97,10 +102,28 @@ pub async fn change_listed_jobs<T>(
     let directory = directory_for(action, state)?;
     names.retain(|name| directory.is_job_name(name));
     let store = &queue.store;
-    let zk = store.begin_action().await?;
+    let call = store.begin_action(action, JobSelection::All).await?;
     store
-        .change_in_batches(&zk, action, directory, &names, |_| {})
+        .change_in_batches(&call, directory, &names, |_| {})
         .await
+}
+
+/// How the caller has chosen the jobs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum JobSelection {
+    All,
+    /// The caller has named each znode, so a deletion need not recognize its data.
+    ById,
+}
+
+/// One call of an operator.
+pub(super) struct ActionCall {
+    /// Its server has all jobs that were added before the call.
+    pub(super) zk: Handle,
+    action: JobAction,
+    selection: JobSelection,
+    /// The czxid of `ready` before a deletion has listed it.
+    ready_czxid: Option<Zxid>,
 }
 
 /// The operations that change one job.
@@ -122,8 +145,7 @@ pub(super) struct BatchResult {
 impl JobStore {
     async fn change_in_batches(
         &self,
-        zk: &Handle,
-        action: JobAction,
+        call: &ActionCall,
         directory: JobDirectory,
         names: &[String],
         mut on_progress: impl FnMut(&JobProgress),
@@ -133,10 +155,8 @@ impl JobStore {
             ..JobProgress::default()
         };
         on_progress(&progress);
-        // A job that was added for a later time stays.
-        let failures_min = u32::from(directory == JobDirectory::Delayed);
         for names in names.chunks(ACTION_JOBS_MAX) {
-            let batch = self.change_batch(zk, action, directory, names, failures_min);
+            let batch = self.change_batch(call, directory, names);
             let BatchResult { changed, refusals } = batch.await?;
             progress.changed += changed.len();
             progress.refusals.extend(refusals.into_values());
@@ -146,37 +166,97 @@ impl JobStore {
         Ok(progress)
     }
 
-    /// Changes the jobs that no other client has changed first. A retry leaves out those with fewer
-    /// than `failures_min` failed attempts.
+    /// Changes the jobs that no other client has changed first.
     pub(super) async fn change_batch(
         &self,
-        zk: &Handle,
-        action: JobAction,
+        call: &ActionCall,
         directory: JobDirectory,
         names: &[String],
-        failures_min: u32,
     ) -> Result<BatchResult> {
+        let ActionCall { zk, selection, .. } = call;
         let mut refusals = BTreeMap::new();
-        let changes = match (action, directory) {
+        let changes = match (call.action, directory) {
             (JobAction::Retry, _) => {
-                self.read_retries(zk, directory, names, failures_min, &mut refusals)
+                // A job that was added for a later time stays, unless the caller has named it.
+                let needs_failure =
+                    *selection == JobSelection::All && directory == JobDirectory::Delayed;
+                self.read_retries(zk, directory, names, needs_failure.into(), &mut refusals)
                     .await?
             }
             (JobAction::Delete, JobDirectory::Ready) => {
-                self.read_ready_deletions(zk, names).await?
+                self.read_ready_deletions(call, names).await?
             }
-            (JobAction::Delete, _) => self.to_deletions(directory, names),
+            (JobAction::Delete, _) if *selection == JobSelection::ById => {
+                self.to_deletions(directory, names)
+            }
+            (JobAction::Delete, _) => {
+                let names = self.select_timed_jobs(zk, directory, names, &mut refusals);
+                self.to_deletions(directory, &names.await?)
+            }
         };
-        let changed = self.commit_each_possible(zk, changes).await?;
+        let czxid = call
+            .ready_czxid
+            .filter(|_| directory == JobDirectory::Ready);
+        let expected = czxid.map(|czxid| ExpectedNode::new(zk, self.path_of(directory), czxid));
+        let changed = self
+            .commit_each_possible(zk, changes, expected.as_slice())
+            .await?;
         Ok(BatchResult { changed, refusals })
     }
 
-    /// Returns the handle for an action. Its server has all jobs that were added before the call.
-    pub(super) async fn begin_action(&self) -> Result<Handle> {
+    pub(super) async fn begin_action(
+        &self,
+        action: JobAction,
+        selection: JobSelection,
+    ) -> Result<ActionCall> {
         self.check()?;
         let zk = self.zk.retrying();
-        zk.sync(&self.path).await?;
-        Ok(zk)
+        let sync = zk.sync(&self.path).into_future().with_zxid();
+        let read_ready = || zk.exists(self.path_of(JobDirectory::Ready)).into_future();
+        let ready = (action == JobAction::Delete).then(|| EarlyRead::send(read_ready));
+        let (_, synced) = sync.await?;
+        let mut ready_czxid = None;
+        if let Some(ready) = ready {
+            match ready.finish_after(synced).await {
+                // Such a client cannot list the ready jobs either.
+                Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {}
+                read => ready_czxid = read?.0.map(|stat| stat.czxid),
+            }
+        }
+        Ok(ActionCall {
+            zk,
+            action,
+            selection,
+            ready_czxid,
+        })
+    }
+
+    /// Returns the names of `delayed` or `dead` that belong to jobs. Reads only the znodes whose
+    /// names do not prove that. The error of an unreadable one goes into `refusals`.
+    pub(super) async fn select_timed_jobs(
+        &self,
+        zk: &Handle,
+        directory: JobDirectory,
+        names: &[String],
+        refusals: &mut BTreeMap<String, zk_client::Error>,
+    ) -> Result<Vec<String>> {
+        let unproven = Vec::from_iter(names.iter().filter(|name| !is_generated_job_name(name)));
+        let mut proven = BTreeSet::new();
+        for names in unproven.chunks(ACTION_JOBS_MAX) {
+            let paths = Vec::from_iter(names.iter().map(|name| self.job_path(directory, name)));
+            for (&name, read) in names.iter().zip(zk.get_all(&paths).await) {
+                match read {
+                    Ok((node, _)) => proven.extend(is_job_node(&node).then_some(name)),
+                    Err(error) if error.kind() == ErrorKind::NoNode => {}
+                    Err(error) if error.kind() == ErrorKind::NoAuth => {
+                        refusals.insert(name.clone(), error);
+                    }
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        let is_job = |name: &&String| is_generated_job_name(name) || proven.contains(*name);
+        Ok(names.iter().filter(is_job).cloned().collect())
     }
 
     pub(super) fn to_deletions(&self, directory: JobDirectory, names: &[String]) -> Vec<JobChange> {
@@ -188,14 +268,36 @@ impl JobStore {
 
     /// Leaves out the claimed jobs. A worker can still claim a job before the deletion, so the
     /// version makes sure that no attempt has begun.
-    async fn read_ready_deletions(&self, zk: &Handle, names: &[String]) -> Result<Vec<JobChange>> {
-        let claimed = BTreeSet::from_iter(self.list_job_names(zk, JobDirectory::Running).await?);
-        let unclaimed = names.iter().filter(|name| !claimed.contains(*name));
-        let to_deletion = |name: &String| {
-            let path = self.job_path(JobDirectory::Ready, name);
-            JobChange::deletion(name, zk.delete(path).version(0))
-        };
-        Ok(unclaimed.map(to_deletion).collect())
+    async fn read_ready_deletions(
+        &self,
+        call: &ActionCall,
+        names: &[String],
+    ) -> Result<Vec<JobChange>> {
+        let zk = &call.zk;
+        let paths = Vec::from_iter(
+            names
+                .iter()
+                .map(|name| self.job_path(JobDirectory::Ready, name)),
+        );
+        let claimed = self.list_job_names(zk, JobDirectory::Running);
+        let (claimed, reads) = try_join(claimed, async { Ok(zk.get_all(&paths).await) }).await?;
+        let claimed = BTreeSet::from_iter(claimed);
+
+        let mut deletions = Vec::new();
+        for ((name, path), read) in names.iter().zip(paths).zip(reads) {
+            let is_job = match read {
+                Ok((node, _)) if call.selection == JobSelection::ById => is_item_kind(&node.stat),
+                Ok((node, _)) => is_job_node(&node),
+                Err(error) if error.kind() == ErrorKind::NoNode => false,
+                // A producer may hide its jobs from the operator.
+                Err(error) if error.kind() == ErrorKind::NoAuth => true,
+                Err(error) => return Err(error.into()),
+            };
+            if is_job && !claimed.contains(name) {
+                deletions.push(JobChange::deletion(name, zk.delete(path).version(0)));
+            }
+        }
+        Ok(deletions)
     }
 
     /// Leaves out the jobs that are gone. A job with an ACL of its own must not stop the others, so
@@ -235,7 +337,7 @@ impl JobStore {
     ) -> Result<Option<JobChange>> {
         let path = self.job_path(directory, name);
         let (node, acl) = join(zk.get(&path).optional(), zk.read_complete_acl(&path)).await;
-        let Some(node) = node? else {
+        let Some(node) = node?.filter(is_job_node) else {
             return Ok(None);
         };
         let failures = JobDocument::parse(&node.data).map_or(0, |document| document.attempts);
@@ -265,14 +367,18 @@ impl JobStore {
         &self,
         zk: &Handle,
         changes: Vec<JobChange>,
+        expected: &[ExpectedNode],
     ) -> Result<BTreeSet<String>> {
         let mut changed = BTreeSet::new();
         for batch in self.split_into_batches(changes, |change| change.bytes) {
-            if self.commit_changes(zk, &batch).await? {
+            if self.commit_changes(zk, &batch, expected).await? {
                 changed.extend(batch.into_iter().map(|change| change.name));
             } else if batch.len() > 1 {
-                let commits =
-                    Vec::from_iter(batch.chunks(1).map(|one| self.commit_changes(zk, one)));
+                let commits = Vec::from_iter(
+                    batch
+                        .chunks(1)
+                        .map(|one| self.commit_changes(zk, one, expected)),
+                );
                 let are_applied: Vec<_> = pipeline(commits).try_collect().await?;
                 let results = batch.into_iter().zip(are_applied);
                 let applied = results.filter(|(_, is_applied)| *is_applied);
@@ -283,13 +389,29 @@ impl JobStore {
     }
 
     /// Changes all these jobs. Changes none and returns `false` if another client has changed one.
-    pub(super) async fn commit_changes(&self, zk: &Handle, changes: &[JobChange]) -> Result<bool> {
+    pub(super) async fn commit_changes(
+        &self,
+        zk: &Handle,
+        changes: &[JobChange],
+        expected: &[ExpectedNode],
+    ) -> Result<bool> {
         let deletes = changes.iter().map(|change| change.delete.clone());
         let creates = changes.iter().filter_map(|change| change.create.clone());
         let txn = creates.fold(deletes.fold(zk.txn(), Txn::op), Txn::op);
         loop {
-            let Err(error) = txn.commit_once_without_results().await else {
-                return Ok(true);
+            let committed = match expected {
+                [] => txn
+                    .commit_once_without_results()
+                    .await
+                    .map(|()| true)
+                    .map_err(Error::from),
+                _ => {
+                    let end = commit_if_present(zk, &txn, expected).await;
+                    end.map(|end| matches!(end, CommitEnd::Applied(_)))
+                }
+            };
+            let Err(Error::Client(error)) = committed else {
+                return committed;
             };
             let is_in_delete = error.txn_index().is_some_and(|index| index < changes.len());
             if is_in_delete && is_write_conflict(&error) {

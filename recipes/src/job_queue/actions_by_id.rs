@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use zk_client::ErrorKind;
 
-use super::actions::{ACTION_JOBS_MAX, JobAction};
+use super::actions::{ACTION_JOBS_MAX, JobAction, JobSelection};
 use super::{JobId, JobQueue};
 use crate::error::Result;
 use crate::layout::JobDirectory;
@@ -42,7 +42,7 @@ pub async fn change_jobs_by_id<T>(
 ) -> Result<()> {
     use JobDirectory::{Dead, Delayed, Ready};
     let store = &queue.store;
-    let zk = store.begin_action().await?;
+    let call = store.begin_action(action, JobSelection::ById).await?;
     // A delayed or dead job can only move to `ready`, and leaves that only with a claim. So in this
     // order, the search misses no job that stays without a claim.
     let directories: &[_] = match action {
@@ -52,7 +52,7 @@ pub async fn change_jobs_by_id<T>(
     for &directory in directories {
         let open_ids = ids.iter().filter(|id| !outcomes.by_id.contains_key(id));
         let open_ids = BTreeSet::from_iter(open_ids.copied());
-        let search = match store.find_jobs(&zk, directory, open_ids).await {
+        let search = match store.find_jobs(&call.zk, directory, open_ids).await {
             // A producer that cancels its delayed jobs needs no right to list `ready`.
             Err(error) if directory == Ready && error.kind() == Some(&ErrorKind::NoAuth) => {
                 outcomes.has_hidden_ids = true;
@@ -64,7 +64,7 @@ pub async fn change_jobs_by_id<T>(
 
         let names = Vec::from_iter(search.found.keys().cloned());
         for names in names.chunks(ACTION_JOBS_MAX) {
-            let mut batch = store.change_batch(&zk, action, directory, names, 0).await?;
+            let mut batch = store.change_batch(&call, directory, names).await?;
             for (name, id) in names
                 .iter()
                 .filter_map(|name| search.found.get_key_value(name))

@@ -4,6 +4,10 @@
 //! Recording any result deletes that znode. So a worker that claims a job with a higher version
 //! knows that an attempt has ended without a result. The write adds no byte, so a full quota allows
 //! it.
+//!
+//! The names of jobs repeat in a new directory `ready`, so each write also depends on a czxid. That
+//! is the job's until it has begun. A renewal then changes it, but the version shows that the job
+//! is the same as long as the claim exists.
 
 use std::iter::repeat_n;
 use std::sync::Arc;
@@ -13,11 +17,12 @@ use bytes::Bytes;
 use futures::future::try_join;
 use rand::RngExt;
 use tracing::{error, warn};
+use zk_client::__private::StatCondition;
 use zk_client::ops::TxnOp;
-use zk_client::{CodecError, Handle, Stat, Txn, TxnResult};
+use zk_client::{CodecError, ErrorKind, Handle, Outcome, Stat, Txn, TxnResult};
 
 use super::JobId;
-use super::document::{JobDocument, JobFailure, JobUpdate};
+use super::document::{JobDocument, JobFailure, JobUpdate, NO_JOB};
 use super::record::id_of_ready_job;
 use super::store::{JobStore, JobTarget, explain_full_quota, read_clock};
 use crate::error::{Error, LossReason, Result};
@@ -27,7 +32,7 @@ use crate::handler::{HandlerResult, JobError, RetryAdvice};
 use crate::layout::JobDirectory;
 use crate::queue::claim_source::ClaimedNode;
 use crate::queue::failed_items::ItemOrigin;
-use crate::queue::item_node::{ExpectedNode, commit_if_present, item_txn};
+use crate::queue::item_node::{CommitEnd, ExpectedNode, commit_if_present, item_txn};
 use crate::queue::state::is_missing;
 use crate::support::arguments::DURATION_MAX;
 use crate::support::attempts::RetryExt;
@@ -50,17 +55,26 @@ pub(super) struct ClaimedJob {
     pub(super) failures: u32,
 }
 
+/// Why no job of a batch has begun.
+#[derive(Debug)]
+pub(super) enum BeginError {
+    /// The job with this index, or its claim, was deleted or replaced.
+    Gone(usize),
+    /// The servers have refused the job with this index.
+    Refused(usize, Error),
+    Failed(Error),
+}
+
 impl ClaimedJob {
-    /// `document` is `None` if the znode contains no job.
     pub(super) fn new(
         store: &Arc<JobStore>,
         claimed: ClaimedNode,
-        document: Option<&JobDocument<'_>>,
+        document: &JobDocument<'_>,
     ) -> Self {
         Self {
             store: Arc::clone(store),
-            id: id_of_ready_job(&claimed.name, &claimed.node, document),
-            failures: document.map_or(0, |document| document.attempts),
+            id: id_of_ready_job(&claimed.name, &claimed.node, Some(document)),
+            failures: document.attempts,
             claimed,
         }
     }
@@ -82,7 +96,7 @@ impl ClaimedJob {
     }
 
     /// Records that the attempts of these jobs begin: of all of them, or of none.
-    pub(super) async fn begin_all(jobs: &mut [&mut Self]) -> Result<()> {
+    pub(super) async fn begin_all(jobs: &mut [&mut Self]) -> Result<(), BeginError> {
         let Some(first) = jobs.first() else {
             return Ok(());
         };
@@ -90,7 +104,17 @@ impl ClaimedJob {
         let writes = jobs
             .iter()
             .map(|job| zk.set(job.path(), job.data()).version(0));
-        let results = writes.fold(zk.txn(), Txn::op).commit_once().await?;
+        let mut txn = writes.fold(item_txn(&zk), Txn::op);
+        for job in jobs.iter() {
+            // Apache's server checks no czxid, but the claim has ended with a deleted queue.
+            txn = txn.check(job.claimed.claim.first_node().path(), None);
+        }
+        let expected = Vec::from_iter(jobs.iter().map(|job| job.expect_job(&zk)));
+        let results = match commit_if_present(&zk, &txn, &expected).await {
+            Ok(CommitEnd::Applied(results)) => results,
+            Ok(CommitEnd::Gone(index)) => return Err(BeginError::Gone(index)),
+            Err(error) => return Err(BeginError::new(error, jobs.len())),
+        };
         for (job, result) in jobs.iter_mut().zip(results) {
             job.claimed.node.stat.version = 1;
             if let TxnResult::Set(stat) = result {
@@ -102,16 +126,26 @@ impl ClaimedJob {
     }
 
     /// Deletes all these jobs or none, and counts each in the version of `done`. Returns the Stat
-    /// of that znode, unless the reply was lost.
+    /// of that znode, unless the reply was lost. A `done` with data or an owner belongs to somebody
+    /// else, so the jobs then finish without a count.
     pub(super) async fn finish_all(jobs: &[&Self]) -> Result<Option<Stat>> {
-        let Some(Self { store, .. }) = jobs.first() else {
+        let Some(first) = jobs.first() else {
             return Ok(None);
         };
-        let count = store.zk.set(store.path_of(JobDirectory::Done), "");
-        Ok(match Self::remove_all_with(jobs, count.into()).await? {
-            Some(TxnResult::Set(stat)) => Some(stat),
-            _ => None,
-        })
+        let zk = first.session();
+        let path = first.store.path_of(JobDirectory::Done);
+        let count = zk.set(&path, "").into();
+        let done = ExpectedNode::with_condition(&zk, path, StatCondition::EmptyPersistent);
+        if let Some(mut results) = Self::remove_all_with(jobs, Some(count), Some(done)).await? {
+            return Ok(match results.pop() {
+                Some(TxnResult::Set(stat)) => Some(stat),
+                _ => None,
+            });
+        }
+        // `done` can also be missing.
+        first.store.create_directories(&zk).await?;
+        Self::remove_all_with(jobs, None, None).await?;
+        Ok(None)
     }
 
     /// Lets the job run again after `delay`, without counting a failed attempt.
@@ -156,12 +190,7 @@ impl ClaimedJob {
             path = self.path(), id = %self.id, %error,
             "cannot decode the job; leaving it to other workers, and it dies after a day"
         );
-        let ClaimedNode { name, node, claim } = &self.claimed;
-        let origin = ItemOrigin {
-            session: claim.session().id(),
-            czxid: node.stat.czxid,
-        };
-        self.store.ready.skip_item(name, origin, time_left);
+        skip_node(&self.store, &self.claimed, time_left);
         Ok(())
     }
 
@@ -193,13 +222,24 @@ impl ClaimedJob {
             JobTarget::Delayed(now + delay)
         });
         let id = self.id;
-        let mut update = JobUpdate::new(id);
-        update.attempts = Some(failures);
-        update.last_error = Some(JobFailure::new(error.message(), host, now));
-        let create = self
-            .store
-            .create_job(target, id, update.apply_to(self.data())?);
-        self.remove_with(create.acl(acl).into()).await?;
+        let move_job = async |last_error| {
+            let mut update = JobUpdate::new(id);
+            update.attempts = Some(failures);
+            update.last_error = last_error;
+            let create = self
+                .store
+                .create_job(target, id, update.apply_to(self.data())?);
+            self.remove_with(create.acl(acl.clone()).into()).await
+        };
+        match move_job(Some(Some(JobFailure::new(error.message(), host, now)))).await {
+            // A full tree still has room for a move that hardly lengthens the job.
+            Err(refusal) if refusal.kind() == Some(&ErrorKind::QuotaExceeded) => {
+                let has_old_error = JobDocument::parse(self.data())?.last_error.is_some();
+                move_job(has_old_error.then_some(None)).await?;
+                warn!(path, %id, "no room for the error of the job; only the log has it");
+            }
+            moved => moved?,
+        }
 
         let Some(delay) = delay else {
             error!(
@@ -229,19 +269,26 @@ impl ClaimedJob {
 
     /// Deletes the job and its claim, and applies `op` in the same transaction.
     async fn remove_with(&self, op: TxnOp) -> Result<()> {
-        Self::remove_all_with(&[self], op).await.map(drop)
+        Self::remove_all_with(&[self], Some(op), None)
+            .await
+            .map(drop)
     }
 
     /// Deletes the jobs and their claims, and applies `op` once for each, all in one transaction.
-    /// Returns the last result of `op`. The transaction is sent even if the lease has expired
-    /// locally, because the claims may still exist on the servers.
-    async fn remove_all_with(jobs: &[&Self], op: TxnOp) -> Result<Option<TxnResult>> {
+    /// Returns the results, or `None` if the `target` of `op` is not as expected. The transaction
+    /// is sent even if the lease has expired locally, because the claims may still exist on the
+    /// servers.
+    async fn remove_all_with(
+        jobs: &[&Self],
+        op: Option<TxnOp>,
+        target: Option<ExpectedNode>,
+    ) -> Result<Option<Vec<TxnResult>>> {
         let Some(first) = jobs.first() else {
-            return Ok(None);
+            return Ok(Some(Vec::new()));
         };
         let zk = first.session();
         let mut txn = item_txn(&zk);
-        let mut claims = Vec::new();
+        let mut expected = Vec::new();
         for job in jobs {
             let ClaimedNode { node, claim, .. } = &job.claimed;
             // The term ends first, so that the deletion of the claim does not count as a loss.
@@ -252,19 +299,25 @@ impl ClaimedJob {
             // A claim is named after its job, so the znode at this path may by now be another
             // worker's claim. The czxid tells them apart.
             let own = claim.first_node();
-            claims.push(ExpectedNode::new(
+            expected.push(ExpectedNode::new(
                 &zk,
                 own.path().to_owned(),
                 own.stat().czxid,
             ));
+            if !job.has_begun() {
+                expected.push(job.expect_job(&zk));
+            }
         }
+        let target_index = expected.len();
+        expected.extend(target);
         let op_index = txn.len();
-        let txn = repeat_n(op, jobs.len()).fold(txn, Txn::op);
+        let txn = repeat_n(op, jobs.len()).flatten().fold(txn, Txn::op);
 
         loop {
-            match commit_if_present(&zk, &txn, &claims).await {
-                Ok(Some(mut results)) => return Ok(results.pop()),
-                Ok(None) => break,
+            match commit_if_present(&zk, &txn, &expected).await {
+                Ok(CommitEnd::Applied(results)) => return Ok(Some(results)),
+                Ok(CommitEnd::Gone(index)) if index == target_index => return Ok(None),
+                Ok(CommitEnd::Gone(_)) => break,
                 Err(Error::Client(error)) if is_missing(&error) => {
                     if error.txn_index() != Some(op_index) {
                         break;
@@ -277,8 +330,48 @@ impl ClaimedJob {
         Err(first.term().rejected_write_loss().into())
     }
 
+    fn expect_job(&self, zk: &Handle) -> ExpectedNode {
+        ExpectedNode::new(zk, self.path(), self.claimed.node.stat.czxid)
+    }
+
     /// The session of the claim. Its requests fail after the claim has expired.
     fn session(&self) -> Handle {
         self.claimed.claim.session().until_answered()
     }
+}
+
+impl BeginError {
+    /// The transaction has a write for each job, and then a check for each.
+    fn new(error: Error, job_count: usize) -> Self {
+        let Error::Client(cause) = &error else {
+            return Self::Failed(error);
+        };
+        match cause
+            .txn_index()
+            .filter(|_| cause.outcome() == Outcome::NotApplied)
+        {
+            Some(index) if is_missing(cause) => Self::Gone(index % job_count),
+            Some(index) => Self::Refused(index % job_count, error),
+            None => Self::Failed(error),
+        }
+    }
+}
+
+/// Leaves a znode that is no job as it is.
+pub(super) fn skip_foreign_node(
+    store: &JobStore,
+    claimed: &ClaimedNode,
+    cause: Option<CodecError>,
+) {
+    let path = store.ready.item_path(&claimed.name);
+    warn!(path, error = cause.map(tracing::field::display), "{NO_JOB}");
+    skip_node(store, claimed, UNDECODABLE_AGE_MAX);
+}
+
+fn skip_node(store: &JobStore, claimed: &ClaimedNode, time: Duration) {
+    let origin = ItemOrigin {
+        session: claimed.claim.session().id(),
+        czxid: claimed.node.stat.czxid,
+    };
+    store.ready.skip_item(&claimed.name, origin, time);
 }

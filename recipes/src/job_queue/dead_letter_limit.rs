@@ -3,6 +3,8 @@
 //! A worker deletes a dead letter only if its listing has enough newer ones. So no worker deletes
 //! one of the newest, however many workers act at once and however old their listings are.
 
+use std::collections::BTreeMap;
+
 use futures::TryStreamExt;
 use tracing::warn;
 use zk_client::__private::pipeline;
@@ -41,10 +43,14 @@ pub(super) async fn limit_dead_letters(store: &JobStore) -> Result<()> {
 async fn delete_excess(store: &JobStore, zk: &Handle, limit: usize) -> Result<()> {
     let path = store.path_of(JobDirectory::Dead);
     while count_children(zk, &path).await? > limit + limit / EXCESS_DIVISOR {
-        let mut oldest = store.list_job_names(zk, JobDirectory::Dead).await?;
+        let names = store.list_job_names(zk, JobDirectory::Dead).await?;
+        // A znode that this worker cannot recognize stays, and does not count.
+        let mut unreadable = BTreeMap::new();
+        let jobs = store.select_timed_jobs(zk, JobDirectory::Dead, &names, &mut unreadable);
+        let mut oldest = jobs.await?;
         oldest.truncate(oldest.len().saturating_sub(limit));
         if oldest.is_empty() {
-            // The other children have foreign names.
+            // The other children are no jobs.
             break;
         }
         delete_until_conflict(store, zk, &oldest).await?;
@@ -58,7 +64,7 @@ async fn delete_until_conflict(store: &JobStore, zk: &Handle, names: &[String]) 
         let reads = Vec::from_iter(batch.iter().map(|name| read_id(store, zk, name)));
         let ids: Vec<_> = pipeline(reads).try_collect().await?;
         let deletions = store.to_deletions(JobDirectory::Dead, batch);
-        if !store.commit_changes(zk, &deletions).await? {
+        if !store.commit_changes(zk, &deletions, &[]).await? {
             break;
         }
         add_deleted_dead_letters(&store.path, batch.len() as u64);

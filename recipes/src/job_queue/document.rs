@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize, Serializer};
 use serde_json::json;
 use serde_json::value::RawValue;
 use zk_client::__private::{describe_json_error, encode_json, skip_byte_order_mark};
-use zk_client::CodecError;
+use zk_client::{CodecError, Node};
 
 use super::JobId;
 use crate::error::Result;
+use crate::layout::is_item_kind;
 use crate::layout::json::set_fields;
 
 /// The most bytes of an error that a job keeps.
@@ -122,6 +123,15 @@ pub fn is_job_document(data: &[u8]) -> bool {
     JobDocument::parse(data).is_ok()
 }
 
+/// Whether a znode with the name of a job is one. Any other znode belongs to somebody else.
+pub(super) fn is_job_node(node: &Node) -> bool {
+    is_item_kind(&node.stat) && is_job_document(&node.data)
+}
+
+/// The warning about a znode that fails [`is_job_node`].
+pub(super) const NO_JOB: &str = "ignoring a znode that is no job; a job is persistent, has no \
+                                 children, and is a JSON object with the field args";
+
 /// Encodes a job that has had no attempt.
 pub(super) fn encode_new_job(id: JobId, args: &impl Serialize, meta: &JobMeta) -> Result<Bytes> {
     // A worker decodes the arguments alone, so the document adds no level to their nesting.
@@ -140,8 +150,9 @@ pub(super) struct JobUpdate {
     id: JobId,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) attempts: Option<u32>,
+    /// `Some(None)` removes the error of an earlier attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) last_error: Option<JobFailure>,
+    pub(super) last_error: Option<Option<JobFailure>>,
 }
 
 impl JobUpdate {
@@ -182,7 +193,7 @@ mod tests {
     fn record_failure(data: &Bytes, attempts: u32, message: &str) -> Bytes {
         let mut update = JobUpdate::new(JobId::random());
         update.attempts = Some(attempts);
-        update.last_error = Some(failure(message));
+        update.last_error = Some(Some(failure(message)));
         update.apply_to(data).unwrap()
     }
 

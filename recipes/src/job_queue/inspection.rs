@@ -11,7 +11,7 @@ use zk_client::ops::ReadResult;
 use zk_client::{ErrorKind, Handle};
 
 use super::JobQueue;
-use super::pause::has_pause;
+use super::pause::{PauseState, find_pause};
 use super::record::{JobRecord, parse_job_record};
 use super::search::read_next_page;
 use super::store::{JobStore, read_clock};
@@ -19,7 +19,7 @@ use crate::error::Result;
 use crate::layout::{JobDirectory, QueueFormat, parse_job_time};
 use crate::support::attempts::RetryExt;
 use crate::support::clock::{from_unix_ms, wall_clock_now};
-use crate::support::stale_reads::{is_stale, sync_unless_read_only};
+use crate::support::stale_reads::{is_stale, read_after_sync, sync_unless_read_only};
 
 /// The longest directory that [`estimate_job_stats`] lists.
 const ESTIMATE_LISTED_MAX: usize = 500;
@@ -102,7 +102,6 @@ impl JobStore {
     pub(super) async fn read_stats(&self, listed_max: usize) -> Result<JobStats> {
         self.check()?;
         let zk = self.zk.retrying();
-        sync_unless_read_only(&zk, &self.path).await?;
         let reads = zk
             .read_txn()
             .get(self.path_of(JobDirectory::Ready))
@@ -110,9 +109,11 @@ impl JobStore {
             .get(self.path_of(JobDirectory::Dead))
             .children(self.path_of(JobDirectory::Running))
             .children(&self.path);
-        let mut results = reads.await?;
+        let mut results = read_after_sync(&zk, &self.path, || reads.clone().into_future()).await?;
         let is_paused = match results.pop() {
-            Some(Ok(ReadResult::Children(names))) => has_pause(&names),
+            Some(Ok(ReadResult::Children(names))) => {
+                find_pause(&zk, &self.path, &names).await? == PauseState::Paused
+            }
             Some(Err(error)) if error.kind() != ErrorKind::NoNode => return Err(error.into()),
             _ => false,
         };

@@ -117,6 +117,15 @@ use worker::SpanHook;
 /// UUID, the job's id goes into the field `zk_job_id`. If the name of a delayed or dead job has an
 /// id, that one decides.
 ///
+/// A job is persistent and has no children. Any other znode, and one that is no such JSON object,
+/// belongs to somebody else: no worker runs or moves it, and only [`delete`](Self::delete) with its
+/// id removes it. The same holds for `done` and `paused` if they have data or are ephemeral. Such a
+/// znode in `ready`, or data in `ready` itself, prevents the renewal that is described below.
+///
+/// If the queue is deleted and created again, the late writes of its workers fail. Apache's server
+/// can check only that the claim exists. There, a write that is on its way for all that time hits a
+/// new job with the same name, if another worker has claimed that job.
+///
 /// Do not edit a job in `ready`. A write raises its version, which the workers take for an attempt
 /// that has crashed. Use [`purge`](Self::purge) to empty a queue that is in use.
 ///
@@ -149,8 +158,10 @@ use worker::SpanHook;
 /// full quota refuses a claim or a move, the job waits where it is, and the workers log a warning.
 /// A job gets no second attempt without a move. So if all jobs have failed, or if no claim fits,
 /// **no job runs until you raise the quota**. Keep [`max_jobs`](JobQueueOptions::max_jobs) well
-/// below the quota, and set [`max_dead_letters`](JobQueueOptions::max_dead_letters). The same holds
-/// for the server's `limits.treeBytes`.
+/// below the quota, and set [`max_dead_letters`](JobQueueOptions::max_dead_letters).
+///
+/// A queue that has reached the server's `limits.treeBytes` still drains. If the error of a failed
+/// job does not fit, the worker only logs it, and the job moves without a `last_error`.
 ///
 /// # Metrics
 /// With the feature `metrics`, each worker exports the numbers of [`stats`](Self::stats) every
@@ -311,7 +322,8 @@ impl<T> JobQueue<T> {
     /// job during the call, the job is either deleted before its handler is called, or it runs.
     ///
     /// # Errors
-    /// As [`delete`](Self::delete); some jobs may be deleted by then.
+    /// As [`delete`](Self::delete); some jobs may be deleted by then. A delayed or dead job whose
+    /// name another program has chosen must be readable, or it stays and causes an error.
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for [`JobState::Running`].
     ///
     /// # Cancel safety
@@ -331,7 +343,8 @@ impl<T> JobQueue<T> {
     /// # Errors
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request. The pause is an empty
     /// znode, so a full quota on the number of znodes refuses it. The outcome is
-    /// [unknown](zk_client::Outcome::Unknown) only as for [`put`](Self::put).
+    /// [unknown](zk_client::Outcome::Unknown) only if no server answers.
+    /// [`Error::ForeignZnode`](crate::Error::ForeignZnode) if another znode has the name `paused`.
     ///
     /// # Cancel safety
     /// If you drop the future, the queue may be paused.
@@ -343,8 +356,10 @@ impl<T> JobQueue<T> {
     /// once, so it never ends a later pause.
     ///
     /// # Errors
-    /// [`Error::Client`](crate::Error::Client) if a server refuses a request. The outcome is
-    /// [unknown](zk_client::Outcome::Unknown) only as for [`put`](Self::put).
+    /// [`Error::Client`](crate::Error::Client) if a server refuses a request, also if this client
+    /// may not read the pause. The outcome is [unknown](zk_client::Outcome::Unknown) only as for
+    /// [`put`](Self::put).
+    /// [`Error::ForeignZnode`](crate::Error::ForeignZnode) if another znode has the name `paused`.
     ///
     /// # Cancel safety
     /// If you drop the future, the pause may have ended.

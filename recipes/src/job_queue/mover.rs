@@ -19,7 +19,7 @@ use tracing::field::display;
 use tracing::warn;
 use zk_client::{Acl, ErrorKind, Handle, Node, Outcome};
 
-use super::document::JobUpdate;
+use super::document::{JobUpdate, NO_JOB, is_job_node};
 use super::record::{id_of_timed_job, parse_id_in_name};
 use super::store::{BATCH_JOBS_MAX, JobStore, JobTarget, explain_full_quota, read_clock};
 use crate::error::Result;
@@ -212,7 +212,7 @@ impl JobMover<'_> {
         self.batch_jobs = 1;
     }
 
-    /// Reads the due jobs. Leaves out those that are gone, and those that this worker may not read.
+    /// Reads the due jobs. Leaves out the znodes that are gone, are no jobs, or are unreadable.
     async fn read_jobs(&mut self, names: Vec<String>) -> Result<Vec<DueJob>> {
         let to_path = |name: &String| self.store.job_path(JobDirectory::Delayed, name);
         let paths = Vec::from_iter(names.iter().map(to_path));
@@ -222,7 +222,14 @@ impl JobMover<'_> {
         for ((name, node), acl) in names.into_iter().zip(nodes).zip(acls) {
             let read = node.and_then(|(node, _)| Ok((node, acl?)));
             match read {
-                Ok((node, acl)) => jobs.push(DueJob { name, node, acl }),
+                Ok((node, acl)) if is_job_node(&node) => jobs.push(DueJob { name, node, acl }),
+                Ok(_) => {
+                    warn!(
+                        path = self.store.job_path(JobDirectory::Delayed, &name),
+                        "{NO_JOB}"
+                    );
+                    self.skipped.insert(name);
+                }
                 Err(error) if error.kind() == ErrorKind::NoNode => {
                     self.delayed.remove(name);
                     self.stand_by();

@@ -32,9 +32,9 @@ options! {
         /// Sets the time after which an attempt is stopped and counts as failed, unless its handler
         /// [extends](crate::Job::extend) it. Default: no limit.
         timeout(Duration): Option<Duration> = None, as "humantime_serde";
-        /// Sets the number of ready, running and delayed jobs at which producers wait. The queue
-        /// can exceed it if producers count the jobs at the same time, or while a job changes its
-        /// state. Default: no limit.
+        /// Sets the number of ready, running and delayed jobs at which producers wait. Producers
+        /// that count the jobs at the same time can exceed it by one call each. So can a job that
+        /// changes its state during the count, and each `put_in_txn`. Default: no limit.
         max_jobs(u32): Option<u32> = None;
         /// Sets how many dead letters the queue keeps. When there are a tenth more, a worker
         /// deletes the oldest ones down to this number, and logs their ids. The queue can have more

@@ -4,6 +4,9 @@
 //! in `ready`, so a busy queue is never empty. One transaction therefore deletes the jobs and the
 //! directory, and creates them again. It fails if a job has come or gone since the worker read
 //! them, and the next attempt follows soon.
+//!
+//! Data in the directory, or a child that is no job, belongs to somebody else. It prevents the
+//! renewal, and the workers log that.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
@@ -14,7 +17,7 @@ use tracing::{info, warn};
 use zk_client::__private::has_hidden_hash;
 use zk_client::{Acl, Children, ErrorKind, Handle, Node, Stat, Txn};
 
-use super::document::JobUpdate;
+use super::document::{JobUpdate, is_job_node};
 use super::record::id_of_job;
 use super::store::{JobStore, JobTarget};
 use crate::error::{Error, Result, is_write_conflict};
@@ -75,6 +78,12 @@ async fn try_renew(store: &JobStore, zk: &Handle, path: &str) -> Result<()> {
     if creates < RENEWAL_CREATES {
         return Ok(());
     }
+    if !directory.data.is_empty() {
+        return Err(foreign_znode_error(
+            path,
+            "a directory without data, which a worker can renew",
+        ));
+    }
     let Some(acl) = copy_whole_acl(zk, path).await? else {
         warn!(
             path,
@@ -91,7 +100,7 @@ async fn try_renew(store: &JobStore, zk: &Handle, path: &str) -> Result<()> {
         txn = txn.op(zk.delete(&job.path).version(job.node.stat.version));
     }
     txn = txn.op(zk.delete(path).version(directory.stat.version));
-    txn = txn.op(zk.create(path, directory.data).acl(acl));
+    txn = txn.op(zk.create(path, "").acl(acl));
     for job in jobs {
         txn = job.add_create(txn, store)?;
     }
@@ -101,6 +110,11 @@ async fn try_renew(store: &JobStore, zk: &Handle, path: &str) -> Result<()> {
         creates, "renewed the directory, so that its sequence numbers begin again"
     );
     Ok(())
+}
+
+fn foreign_znode_error(path: &str, expected: &'static str) -> Error {
+    let path = path.to_owned();
+    Error::ForeignZnode { path, expected }
 }
 
 const RUNNING_OUT: &str = "the directory has used more than half of its sequence numbers";
@@ -176,6 +190,12 @@ impl ReadyJob {
         let path = store.job_path(JobDirectory::Ready, name);
         let (node, acl) =
             try_join(zk.get(&path).into_future(), zk.read_acl_for_move(&path)).await?;
+        if !JobDirectory::Ready.is_job_name(name) || !is_job_node(&node) {
+            return Err(foreign_znode_error(
+                &path,
+                "a job, so no worker can renew its directory",
+            ));
+        }
         Ok(Self {
             name: name.to_owned(),
             path,
@@ -195,8 +215,7 @@ impl ReadyJob {
         } = self;
         let id = id_of_job(&name, Some(&node));
         let data = JobUpdate::new(id).apply_to(&node.data)?;
-        let is_job = QueueFormat::Simple.parse(&name).is_some();
-        if is_job && node.stat.version == 0 {
+        if node.stat.version == 0 {
             return Ok(txn.op(store.create_job(JobTarget::Ready, id, data).acl(acl)));
         }
         Ok(txn.op(store.zk.create(&path, "").acl(acl)).set(path, data))

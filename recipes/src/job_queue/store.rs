@@ -21,10 +21,11 @@ use super::{JobId, JobQueueOptions};
 use crate::error::{Error, Result};
 use crate::layout::{JobDirectory, QueueFormat, READY_JOB_PREFIX, child_path, timed_job_name};
 use crate::queue::QueueOptions;
+use crate::queue::producer::NewItems;
 use crate::queue::state::QueueState;
 use crate::support::arguments::check_path;
 use crate::support::attempts::RetryExt;
-use crate::support::clock::{from_unix_ms, to_unix_ms, wall_clock_now};
+use crate::support::clock::{from_unix_ms, to_unix_ms, try_read_ensemble_clock, wall_clock_now};
 use crate::support::environment::rng;
 
 /// The most jobs that a worker moves or deletes in one transaction.
@@ -187,7 +188,11 @@ impl JobStore {
         let (txn, ids) = self
             .add_creates(self.zk.retrying().txn(), target, jobs)
             .await?;
-        self.ready.commit_when_items_fit(txn, ids.len()).await?;
+        let items = NewItems {
+            count: ids.len(),
+            are_delayed_jobs: matches!(target, JobTarget::Delayed(_)),
+        };
+        self.ready.commit_when_items_fit(txn, items).await?;
         Ok(ids)
     }
 
@@ -201,7 +206,7 @@ impl JobStore {
         zk.ensure(self.path_of(JobDirectory::Ready)).await?;
         // An empty transaction sends no request, so this only waits.
         self.ready
-            .commit_when_items_fit(zk.txn(), jobs.len())
+            .commit_when_items_fit(zk.txn(), NewItems::ready(jobs.len()))
             .await?;
         self.add_creates(txn, JobTarget::Ready, jobs).await
     }
@@ -229,10 +234,8 @@ impl JobStore {
     /// Reads the ensemble's clock, or that of this host if the ACLs allow this client no marker.
     pub(super) async fn read_producer_clock(&self) -> Result<SystemTime> {
         self.check()?;
-        match read_clock(&self.zk.retrying()).await {
-            Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => Ok(wall_clock_now()),
-            result => result,
-        }
+        let time = try_read_ensemble_clock(&self.zk.retrying()).await?;
+        Ok(time.unwrap_or_else(wall_clock_now))
     }
 }
 

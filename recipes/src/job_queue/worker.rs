@@ -26,21 +26,21 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tracing::{Instrument, Span, debug, error_span, warn};
-use zk_client::{CodecError, Outcome, Stat};
+use zk_client::__private::StatCondition;
+use zk_client::{CodecError, ErrorKind, Handle, Stat};
 
 use super::attempt::{AttemptContext, NOT_RECORDED};
-use super::claimed_job::ClaimedJob;
+use super::claimed_job::{BeginError, ClaimedJob, skip_foreign_node};
 use super::claimer::{JobClaimer, Permit, PermittedNode};
 use super::document::JobDocument;
 use super::pause::PauseWatch;
 use super::store::{JobStore, explain_full_quota};
 use super::{Job, JobMeta, dead_letter_limit, mover, renewal};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::handler::metrics::record_attempt;
 use crate::handler::{HandlerResult, HandlerTask, JobError, Shutdown, call_application};
-use crate::layout::JobDirectory;
-use crate::queue::state::is_missing;
-use crate::support::attempts::{RetryExt, TaskBackoff};
+use crate::layout::{JobDirectory, is_item_kind};
+use crate::support::attempts::{Attempt, RetryExt, TaskBackoff, repeat};
 use crate::support::clock::now;
 use crate::support::task::on_task_failure;
 
@@ -115,7 +115,7 @@ async fn prepare_queue(store: &JobStore) -> Result<(Stat, PauseWatch)> {
     let zk = store.zk.until_answered();
     let prepare = || async {
         store.create_directories(&zk).await?;
-        let done = zk.set(store.path_of(JobDirectory::Done), "").await?;
+        let done = repeat(&zk, || try_write_done(store, &zk)).await?;
         Ok((done, PauseWatch::start(store).await?))
     };
     let mut backoff = TaskBackoff::new(&zk, &store.path);
@@ -124,6 +124,25 @@ async fn prepare_queue(store: &JobStore) -> Result<(Stat, PauseWatch)> {
             Ok(prepared) => return Ok(prepared),
             Err(error) => backoff.wait_after(explain_full_quota(error)).await?,
         }
+    }
+}
+
+/// Finds out whether this client may write `done`, but leaves a znode of somebody else as it is.
+async fn try_write_done(store: &JobStore, zk: &Handle) -> Result<Attempt<Stat>> {
+    let path = store.path_of(JobDirectory::Done);
+    let stat = zk.get(&path).await?.stat;
+    if !StatCondition::EmptyPersistent.is_met_by(&stat) {
+        warn!(
+            path,
+            "the znode belongs to somebody else, so the queue does not count its finished jobs; \
+             move that znode, or choose another path for the queue"
+        );
+        return Ok(Attempt::Done(stat));
+    }
+    match zk.set(path, "").version(stat.version).await {
+        // The servers check the permission before the version.
+        Err(error) if error.kind() == ErrorKind::BadVersion => Ok(Attempt::Done(stat)),
+        written => Ok(Attempt::Done(written?)),
     }
 }
 
@@ -206,17 +225,23 @@ impl Worker {
         let (claimed, claim_permit) = claimed;
         let store = &self.context.store;
         let data = claimed.node.data.clone();
-        let document = JobDocument::parse(&data);
-        let job = ClaimedJob::new(store, claimed, document.as_ref().ok());
+        let document = match JobDocument::parse(&data) {
+            Ok(document) if is_item_kind(&claimed.node.stat) => document,
+            parsed => {
+                skip_foreign_node(store, &claimed, parsed.err());
+                return None;
+            }
+        };
+        let job = ClaimedJob::new(store, claimed, &document);
         if job.has_begun() {
             self.spawn(claim_permit, record_crash(job, Arc::clone(store)));
             return None;
         }
-        match document.and_then(|document| Ok((decode_args(&document)?, document.meta))) {
-            Ok((args, meta)) => Some(RunnableJob {
+        match decode_args(&document) {
+            Ok(args) => Some(RunnableJob {
                 job,
                 args,
-                meta,
+                meta: document.meta,
                 claim_permit,
             }),
             Err(error) => {
@@ -302,20 +327,18 @@ async fn begin_batch<T>(mut batch: Vec<RunnableJob<T>>) -> Vec<RunnableJob<T>> {
             return batch;
         };
         // One job that this worker may not write, or that is gone, must not stop the others.
-        let refused_index = match &error {
-            Error::Client(cause) if cause.outcome() == Outcome::NotApplied => cause.txn_index(),
-            _ => None,
-        };
-        let refused = match refused_index {
-            Some(index) if index < batch.len() => index..index + 1,
-            _ => 0..batch.len(),
-        };
-        let is_purged = matches!(&error, Error::Client(cause) if is_missing(cause));
-        for RunnableJob { job, .. } in batch.drain(refused) {
-            if is_purged {
+        match error {
+            BeginError::Gone(index) => {
+                let job = batch.remove(index).job;
                 debug!(path = job.path(), id = %job.id, "the job was deleted after its claim");
-            } else {
-                job.on_write_error(&error, NOT_BEGUN);
+            }
+            BeginError::Refused(index, error) => {
+                batch.remove(index).job.on_write_error(&error, NOT_BEGUN);
+            }
+            BeginError::Failed(error) => {
+                for RunnableJob { job, .. } in batch.drain(..) {
+                    job.on_write_error(&error, NOT_BEGUN);
+                }
             }
         }
     }

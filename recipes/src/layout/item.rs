@@ -10,9 +10,44 @@
 //!  00 01 00 01 │ 01 │ 00 00 00 02 │ 68 69 │ 02     "hi" as Curator's queues write it
 //!  version     │ item │ length    │ bytes │ end    several items may follow each other
 //! ```
+//!
+//! An item is a persistent znode without children. Its claim is ephemeral, and has the same name.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
+use zk_client::{Node, Stat};
+
+use super::is_reserved_name;
+
+/// The claims of a queue are in the directory that has the queue's path and this suffix.
+pub(crate) const CLAIMS_SUFFIX: &str = "-claims";
+
+/// The child of a queue that has its claims, if the ACLs or the chroot allow nothing else.
+pub(crate) const INNER_CLAIMS: &str = ".zk-claims";
+
+/// The children of kazoo's `LockingQueue` that have its items and its claims.
+pub(crate) const KAZOO_ITEMS: &str = "entries";
+pub(crate) const KAZOO_CLAIMS: &str = "taken";
+
+/// Whether a znode is of the kind of an item or a job.
+pub(crate) const fn is_item_kind(stat: &Stat) -> bool {
+    stat.ephemeral_owner == 0 && stat.num_children == 0
+}
+
+/// Whether a znode is of the kind of a claim.
+pub(crate) const fn is_claim_kind(stat: &Stat) -> bool {
+    stat.ephemeral_owner != 0
+}
+
+/// Whether a directory of claims can have a child with this name.
+pub(crate) fn fits_among_claims(name: &str) -> bool {
+    let formats = [
+        QueueFormat::Curator,
+        QueueFormat::Simple,
+        QueueFormat::Kazoo,
+    ];
+    is_reserved_name(name) || formats.iter().any(|format| format.parse(name).is_some())
+}
 
 /// The format of the names and the data of a queue's items. `QueueOptions::format` sets it, and a
 /// configuration file names it in snake case.
@@ -169,14 +204,33 @@ impl QueueFormat {
             return None;
         }
         let mut items = Vec::new();
-        while data.try_get_u8().ok()? == ITEM_TAG {
+        loop {
+            match data.try_get_u8().ok()? {
+                ITEM_TAG => {}
+                END_TAG if data.is_empty() => return Some(items),
+                _ => return None,
+            }
             let length = usize::try_from(data.try_get_i32().ok()?).ok()?;
             if length > data.len() {
                 return None;
             }
             items.push(data.split_to(length));
         }
-        Some(items)
+    }
+
+    /// Returns the items in a znode that has the name of an item. Returns `None` if its kind or its
+    /// data does not fit, or if it has no item.
+    #[must_use]
+    pub fn items_in(self, node: &Node) -> Option<Vec<Bytes>> {
+        let items = self.decode(node.data.clone())?;
+        (is_item_kind(&node.stat) && !items.is_empty()).then_some(items)
+    }
+
+    /// Returns the data of a znode with only its first item.
+    #[must_use]
+    pub fn keep_first_item(self, data: Bytes) -> Bytes {
+        let first = self.decode(data.clone()).into_iter().flatten().next();
+        first.map_or(data, |item| self.encode(item))
     }
 
     /// Returns the data of a znode with only its last `count` items.

@@ -7,10 +7,19 @@
 
 use std::fmt::Display;
 
+use zk_client::Stat;
+
 use super::QueueFormat;
 
-/// A job queue is paused while its znode has a child with this name.
+/// A job queue is paused while its znode has a child with this name, if it [fits](is_job_pause).
 pub const JOB_QUEUE_PAUSE: &str = "paused";
+
+/// Whether a znode with the name of the pause is one: it is persistent and empty, and has never had
+/// a child.
+#[must_use]
+pub const fn is_job_pause(stat: &Stat) -> bool {
+    stat.ephemeral_owner == 0 && stat.data_length == 0 && stat.cversion == 0
+}
 
 /// The name of a ready job before its sequence number.
 pub(crate) const READY_JOB_PREFIX: &str = "qn-";
@@ -67,6 +76,22 @@ impl JobDirectory {
 /// same time twice, so a late move cannot delete the job's next znode.
 pub(crate) fn timed_job_name(time_ms: u64, random: u64, id: impl Display) -> String {
     format!("{time_ms:013}-{random:016x}-{id}")
+}
+
+/// Whether a name has the form of [`timed_job_name`], with or without the id. Other producers may
+/// choose any text after the time, so only the data shows whether their znode is a job.
+pub(crate) fn is_generated_job_name(name: &str) -> bool {
+    let mut parts = name.splitn(3, '-');
+    let (Some(time), Some(random)) = (parts.next(), parts.next()) else {
+        return false;
+    };
+    let has_time = time.len() >= 13 && parse_job_time(name).is_some();
+    let has_random = random.len() == 16 && random.bytes().all(|byte| byte.is_ascii_hexdigit());
+    has_time
+        && has_random
+        && parts
+            .next()
+            .is_none_or(|id| uuid::Uuid::try_parse(id).is_ok())
 }
 
 /// The part of the name of a delayed or dead job in which the id belongs.

@@ -22,9 +22,13 @@ pub use instance::{
 pub(crate) use instance::{
     check_service_instance, decode_instance, encode_instance, is_same_registration,
 };
+pub(crate) use item::{
+    CLAIMS_SUFFIX, INNER_CLAIMS, KAZOO_CLAIMS, KAZOO_ITEMS, fits_among_claims, is_claim_kind,
+    is_item_kind,
+};
 pub use item::{ItemKey, QueueFormat, Rank};
-pub use job::{JOB_QUEUE_PAUSE, JobDirectory, parse_job_time};
-pub(crate) use job::{READY_JOB_PREFIX, parse_job_id_text, timed_job_name};
+pub use job::{JOB_QUEUE_PAUSE, JobDirectory, is_job_pause, parse_job_time};
+pub(crate) use job::{READY_JOB_PREFIX, is_generated_job_name, parse_job_id_text, timed_job_name};
 pub use name::{escape_name, unescape_name};
 pub(crate) use semaphore::LEASE_PREFIX;
 pub use semaphore::{SemaphoreDirectories, is_kazoo_lease_name, is_lease_name};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use zk_client::{ErrorKind, Outcome};
 
 use super::claim::Claim;
-use super::item_node::{ExpectedNode, commit_if_present, item_txn};
+use super::item_node::{CommitEnd, ExpectedNode, commit_if_present, item_txn};
 use super::state::is_missing;
 use crate::error::{Error, LossReason, Result};
 use crate::guard::held_nodes::HeldNodes;
@@ -70,12 +70,13 @@ async fn remove_claimed_items(
         // In the other order, idle consumers would see the item without a claim for a moment.
         txn = nodes.add_release_to_txn(txn);
         owners.resize(txn.len(), claim);
-        items.push(ExpectedNode::new(nodes.session(), path, claim.item_czxid));
+        let reader = nodes.session().until_answered();
+        items.push(ExpectedNode::new(&reader, path, claim.item_czxid));
     }
 
     let error = match commit_if_present(&zk, &txn, &items).await {
-        Ok(Some(_)) => return Ok(()),
-        Ok(None) => return Err(first.term.rejected_write_loss().into()),
+        Ok(CommitEnd::Applied(_)) => return Ok(()),
+        Ok(CommitEnd::Gone(_)) => return Err(first.term.rejected_write_loss().into()),
         Err(Error::Client(error)) => error,
         Err(error) => return Err(error),
     };

@@ -2,6 +2,11 @@
 //!
 //! One of them counts the items, and admits as many as fit. The next count begins when all of these
 //! have committed, so no two local puts use the same room.
+//!
+//! Other producers can count the same room. So only the put that has counted commits without a
+//! condition, and a producer exceeds the limit by at most that call. The transaction of each
+//! further put makes the server check that the room is still free. If that fails, or the server
+//! cannot check it, the put waits again, for a count of its own.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,6 +15,24 @@ use tokio::sync::{OwnedMutexGuard, oneshot};
 
 /// The right to count the items and to use their room. The puts of one batch share it.
 pub(super) type RoomLock = OwnedMutexGuard<()>;
+
+/// The result of counting the items.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RoomCount {
+    /// How many more items fit.
+    pub(super) free_items: usize,
+    /// All children of the directory of the items, and of that of the delayed jobs.
+    pub(super) ready_children: usize,
+    pub(super) delayed_children: usize,
+}
+
+/// A put must keep this value until it has committed.
+#[derive(Debug)]
+pub(super) struct Admission {
+    _lock: Arc<RoomLock>,
+    /// The count of another put, which the server must confirm.
+    pub(super) shared_count: Option<RoomCount>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct WaitingPuts {
@@ -26,7 +49,8 @@ struct PutLine {
 #[derive(Debug)]
 struct WaitingPut {
     items: usize,
-    admission: oneshot::Sender<Arc<RoomLock>>,
+    may_share_count: bool,
+    admission: oneshot::Sender<Admission>,
 }
 
 /// The position of a put among the waiting ones. Dropping it withdraws the put.
@@ -36,18 +60,22 @@ pub(super) struct PutTicket<'a> {
 }
 
 impl WaitingPuts {
-    /// Adds a put of this many items. It must keep the lock that it receives until it has
-    /// committed.
+    /// Adds a put of this many items.
     pub(super) fn enqueue(
         &self,
         items: usize,
-    ) -> (PutTicket<'_>, oneshot::Receiver<Arc<RoomLock>>) {
+        may_share_count: bool,
+    ) -> (PutTicket<'_>, oneshot::Receiver<Admission>) {
         let (admission, admitted) = oneshot::channel();
         let mut line = self.line();
         let number = line.next_ticket;
         line.next_ticket += 1;
-        line.by_ticket
-            .insert(number, WaitingPut { items, admission });
+        let put = WaitingPut {
+            items,
+            may_share_count,
+            admission,
+        };
+        line.by_ticket.insert(number, put);
         (PutTicket { puts: self, number }, admitted)
     }
 
@@ -55,20 +83,25 @@ impl WaitingPuts {
         self.line().by_ticket.contains_key(&ticket)
     }
 
-    /// Admits the put with this ticket, and then the oldest ones, until one does not fit into the
-    /// room for `free_items`.
-    pub(super) fn admit(&self, ticket: u64, mut free_items: usize, lock: RoomLock) {
+    /// Admits the put with this ticket, and then the oldest ones, until one does not fit or needs a
+    /// count of its own.
+    pub(super) fn admit(&self, counting_ticket: u64, count: RoomCount, lock: RoomLock) {
         let lock = Arc::new(lock);
         let waiting = &mut self.line().by_ticket;
-        let mut next = Some(ticket);
+        let mut free_items = count.free_items;
+        let mut next = Some(counting_ticket);
         while let Some(ticket) = next
-            && waiting
-                .get(&ticket)
-                .is_some_and(|put| put.items <= free_items)
+            && let Some(put) = waiting.get(&ticket)
+            && put.items <= free_items
+            && (put.may_share_count || ticket == counting_ticket)
             && let Some(put) = waiting.remove(&ticket)
         {
+            let admission = Admission {
+                _lock: Arc::clone(&lock),
+                shared_count: (ticket != counting_ticket).then_some(count),
+            };
             // A put that was cancelled needs no room.
-            if put.admission.send(Arc::clone(&lock)).is_ok() {
+            if put.admission.send(admission).is_ok() {
                 free_items -= put.items;
             }
             next = waiting.keys().next().copied();

@@ -216,5 +216,9 @@ impl ClaimAttempt {
 
 /// Whether the servers would refuse the claim of any other item too.
 fn affects_all_claims(error: &zk_client::Error) -> bool {
-    matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::QuotaExceeded)
+    use ErrorKind::{NoAuth, NoChildrenForEphemerals, QuotaExceeded};
+    matches!(
+        error.kind(),
+        NoAuth | NoChildrenForEphemerals | QuotaExceeded
+    )
 }

@@ -37,6 +37,16 @@ pub(crate) trait ItemSource: Send + Sync {
     /// Prepares the directories, before the consumer watches them.
     fn prepare(&self) -> impl Future<Output = Result<()>> + Send;
 
+    /// Returns items that an earlier stream has removed, and could not put back.
+    fn take_kept_items(&self) -> impl Future<Output = Result<Vec<Self::Item>>> + Send {
+        async { Ok(Vec::new()) }
+    }
+
+    /// Waits until there is such an item.
+    fn wait_for_kept_item(&self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
     /// Makes one attempt to get the items.
     fn fetch(
         &self,
@@ -159,6 +169,10 @@ impl<S: ItemSource> Consumer<S> {
     /// The result is empty if other consumers were faster.
     async fn try_next_batch(&mut self, count: usize) -> Result<Vec<S::Item>> {
         self.source.prepare().await?;
+        let kept = self.source.take_kept_items().await?;
+        if !kept.is_empty() {
+            return Ok(kept);
+        }
         let Some(items) = &mut self.watched_items else {
             let batch = self.choose_and_fetch(count, true).await?;
             if !batch.is_empty() {
@@ -166,7 +180,11 @@ impl<S: ItemSource> Consumer<S> {
             }
             return Ok(batch);
         };
-        items.wait_for_item(&mut self.delay).await?;
+        tokio::select! {
+            biased;
+            () = self.source.wait_for_kept_item() => return Ok(Vec::new()),
+            found = items.wait_for_item(&mut self.delay) => found?,
+        }
         // The server knows only the order of arrival.
         let may_take = items.is_next_item_plain();
         let batch = self.choose_and_fetch(count, may_take).await?;

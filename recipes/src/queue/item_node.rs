@@ -9,11 +9,12 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use tracing::warn;
+use zk_client::__private::StatCondition;
 use zk_client::{CodecError, ErrorKind, Handle, Node, Outcome, RetryPolicy, Txn, TxnResult, Zxid};
 
 use super::state::QueueState;
 use crate::error::{Result, is_write_conflict};
-use crate::support::attempts::{Attempt, RetryExt, repeat};
+use crate::support::attempts::{Attempt, repeat};
 
 /// The decoding half of a queue's codec.
 pub(super) type ItemDecoder<T> = Arc<dyn Fn(&[u8]) -> Result<T, CodecError> + Send + Sync>;
@@ -34,14 +35,14 @@ impl QueueState {
         node: Node,
         decode: &ItemDecoder<T>,
     ) -> Option<ItemNode<T>> {
-        let encoded_items = match self.options.format.decode(node.data.clone()) {
-            Some(items) if !items.is_empty() => items,
-            // Data in another format counts as one item.
-            _ => {
-                let path = self.item_path(&name);
-                warn!(path, "the item has another format than its queue");
-                vec![node.data.clone()]
-            }
+        let Some(encoded_items) = self.options.format.items_in(&node) else {
+            warn!(
+                path = self.item_path(&name),
+                "ignoring a znode that is no item; an item is persistent, has no children, and has \
+                 the format of its queue"
+            );
+            self.skip_item_with_backoff(&name);
+            return None;
         };
         match encoded_items.iter().map(|item| decode(item)).collect() {
             Ok(items) => Some(ItemNode { name, node, items }),
@@ -60,21 +61,37 @@ pub(crate) struct ExpectedNode {
     /// The items of one transaction can come from queues with different chroots.
     zk: Handle,
     path: String,
-    czxid: Zxid,
+    condition: StatCondition,
 }
 
 impl ExpectedNode {
     pub(crate) fn new(zk: &Handle, path: String, czxid: Zxid) -> Self {
-        let zk = zk.until_answered();
-        Self { zk, path, czxid }
+        Self::with_condition(zk, path, StatCondition::Czxid(czxid))
+    }
+
+    pub(crate) fn with_condition(zk: &Handle, path: String, condition: StatCondition) -> Self {
+        let zk = zk.clone();
+        Self {
+            zk,
+            path,
+            condition,
+        }
     }
 
     async fn is_present(&self) -> zk_client::Result<bool> {
         match self.zk.exists(&self.path).await {
-            Ok(stat) => Ok(stat.is_some_and(|stat| stat.czxid == self.czxid)),
+            Ok(stat) => Ok(stat.is_some_and(|stat| self.condition.is_met_by(&stat))),
             Err(error) => Err(error.with_outcome(Outcome::NotApplied)),
         }
     }
+}
+
+/// How a [`commit_if_present`] has ended, unless it has failed.
+#[derive(Debug)]
+pub(crate) enum CommitEnd {
+    Applied(Vec<TxnResult>),
+    /// The expected znode with this index was deleted or replaced, so nothing was applied.
+    Gone(usize),
 }
 
 /// Starts a transaction for [`commit_if_present`]. After a lost connection, the client finds out
@@ -84,13 +101,12 @@ pub(crate) fn item_txn(zk: &Handle) -> Txn {
     zk.with_retry(policy).txn()
 }
 
-/// Commits an [`item_txn`] if these znodes still exist. Returns `None` if one of them was deleted
-/// or replaced.
+/// Commits an [`item_txn`] if these znodes still exist.
 pub(crate) async fn commit_if_present(
     zk: &Handle,
     txn: &Txn,
     items: &[ExpectedNode],
-) -> Result<Option<Vec<TxnResult>>> {
+) -> Result<CommitEnd> {
     let attempt = || async {
         let committed = match commit_with_checks(txn.clone(), items).await {
             Err(error) if needs_reads(&error) => commit_after_reads(txn.clone(), items).await,
@@ -106,17 +122,18 @@ pub(crate) async fn commit_if_present(
     repeat(zk, attempt).await?
 }
 
-/// The results of a transaction, or `None` if one of its znodes was deleted or replaced.
-type CommitResult = zk_client::Result<Option<Vec<TxnResult>>>;
+type CommitResult = zk_client::Result<CommitEnd>;
 
 async fn commit_with_checks(txn: Txn, items: &[ExpectedNode]) -> CommitResult {
     let checks = items
         .iter()
-        .map(|item| item.zk.check_czxid(&item.path, item.czxid));
+        .map(|item| item.zk.check_stat(&item.path, item.condition));
     match txn.prepend_ops(checks).commit_once().await {
-        Ok(mut results) => Ok(Some(results.split_off(items.len()))),
+        Ok(mut results) => Ok(CommitEnd::Applied(results.split_off(items.len()))),
         Err(error) => match error.txn_index() {
-            Some(index) if index < items.len() && is_write_conflict(&error) => Ok(None),
+            Some(index) if index < items.len() && is_write_conflict(&error) => {
+                Ok(CommitEnd::Gone(index))
+            }
             _ => Err(error.without_first_ops(items.len())),
         },
     }
@@ -133,8 +150,9 @@ fn needs_reads(error: &zk_client::Error) -> bool {
 
 async fn commit_after_reads(txn: Txn, items: &[ExpectedNode]) -> CommitResult {
     let reads: Vec<_> = items.iter().map(ExpectedNode::is_present).collect();
-    if try_join_all(reads).await?.contains(&false) {
-        return Ok(None);
+    let are_present = try_join_all(reads).await?;
+    match are_present.iter().position(|is_present| !is_present) {
+        Some(index) => Ok(CommitEnd::Gone(index)),
+        None => txn.commit_once().await.map(CommitEnd::Applied),
     }
-    txn.commit_once().await.map(Some)
 }

@@ -5,24 +5,29 @@
 //! items, and deletes them in one transaction. It chooses again if another consumer was faster.
 //!
 //! The application can drop the stream at any await. So a task sends each deletion, and its result
-//! puts the items back unless the stream has returned them. See `removal_task.rs`.
+//! puts the items back unless the stream has returned them. See `removal_task.rs` and
+//! `put_back.rs`.
+//!
+//! [`Items`] returns the items of a znode from Curator's `putMulti` one by one. It removes such a
+//! znode only if it may put the rest back. Otherwise it takes just the first item out of it.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{join, join_all, ready};
 use futures::{StreamExt, TryStreamExt, stream};
-use tracing::warn;
 use zk_client::__private::LeafKind;
-use zk_client::{Acl, ErrorKind, Handle, Outcome, Zxid};
+use zk_client::{Acl, ErrorKind, Handle, Node, Outcome};
 
 use super::consumer::{FetchedItems, ItemChoice, ItemSource, consume};
-use super::item_node::{ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn};
+use super::item_node::{
+    CommitEnd, ExpectedNode, ItemDecoder, ItemNode, commit_if_present, item_txn,
+};
+use super::put_back::UndeliveredNode;
 use super::removal_task::{RevocableItems, run_removal};
 use super::state::QueueState;
-use crate::error::{Error, Result, is_write_conflict};
-use crate::layout::Rank;
-use crate::support::attempts::{RetryExt, TaskBackoff};
+use crate::error::{Error, Result};
+use crate::support::attempts::RetryExt;
 use crate::support::stream::named_stream;
 
 named_stream! {
@@ -30,8 +35,13 @@ named_stream! {
     /// stream returns it. After an error, the stream retries with a backoff, unless an argument is
     /// invalid or the client is closed. If you drop it, close the client or exit the process, a
     /// task puts back the items that the stream has removed but not returned. That needs the
-    /// permission to add items. Without it, these items are lost, as they are when a consumer
+    /// permission to add items. Without it, the stream removes only one item ahead, while you wait
+    /// for it. If you drop the stream during that wait, the queue value and its clones keep the
+    /// item for their next stream. If none follows, the item is lost, as it is when a consumer
     /// crashes.
+    ///
+    /// Curator's `putMulti` writes several items into one znode. For such a znode, the stream needs
+    /// the permission to add items or to write the znode. [`ItemBatches`] needs neither.
     ///
     /// If you drop the future of `next` and keep the stream, as in a `select!`, an item that the
     /// stream has just removed waits until you call `next` again or drop the stream. No other
@@ -48,6 +58,10 @@ named_stream! {
 }
 
 pub(super) fn stream_items<T: Send + 'static>(source: RemovalSource<T>) -> Items<T> {
+    let source = RemovalSource {
+        returns_single_items: true,
+        ..source
+    };
     let batches = consume(&Arc::clone(&source.queue), source, 1);
     let items = batches.map_ok(|nodes| stream::iter(nodes.into_iter().flatten()).map(Ok));
     Items::new(items.try_flatten())
@@ -69,6 +83,8 @@ pub(super) struct RemovalSource<T> {
     pub(super) decode: ItemDecoder<T>,
     /// Whether the codec can decode every item.
     pub(super) is_raw: bool,
+    /// Whether the stream can end between the items of one znode.
+    pub(super) returns_single_items: bool,
 }
 
 impl<T: Send + 'static> ItemSource for RemovalSource<T> {
@@ -82,6 +98,20 @@ impl<T: Send + 'static> ItemSource for RemovalSource<T> {
 
     async fn prepare(&self) -> Result<()> {
         Ok(())
+    }
+
+    async fn take_kept_items(&self) -> Result<Vec<Self::Item>> {
+        let queue = &self.queue;
+        let Some(UndeliveredNode { name, node, acl }) = queue.kept_items.take() else {
+            return Ok(Vec::new());
+        };
+        let item_node = queue.decode_item_node(name, node, &self.decode);
+        let removed = item_node.map(|item_node| RemovedNode::new(queue, item_node, acl));
+        run_removal(&queue.zk, ready(Ok(Vec::from_iter(removed)))).await
+    }
+
+    async fn wait_for_kept_item(&self) {
+        self.queue.kept_items.wait_for_item().await;
     }
 
     async fn fetch(&self, choice: ItemChoice) -> Result<FetchedItems<Self::Item>> {
@@ -119,7 +149,13 @@ impl<T: Send + 'static> RemovalSource<T> {
         }
 
         let read_names: Vec<_> = nodes.iter().map(|(node, _)| node.name.clone()).collect();
-        let deletion = async move { queue.delete_items(&session, nodes).await };
+        let returns_single_items = self.returns_single_items;
+        let deletion = async move {
+            match nodes.pop_if(|(node, _)| returns_single_items && node.items.len() > 1) {
+                Some((node, acl)) => Box::pin(queue.remove_some_items(&session, node, acl)).await,
+                None => queue.delete_items(&session, nodes).await,
+            }
+        };
         match run_removal(&self.queue.zk, deletion).await {
             Ok(nodes) if nodes.len() < read_names.len() => fetched.is_item_gone = true,
             Ok(nodes) => fetched.items = nodes,
@@ -180,10 +216,16 @@ impl QueueState {
 
         let mut removed = Vec::new();
         for (name, node) in taken.unwrap_or_default() {
-            let item_node = self.decode_item_node(name, node, &decode);
-            let item_node = item_node.expect("only a consumer of raw bytes lets the server choose");
             // The server removes only items that have the same readers as this ACL.
-            removed.push(RemovedNode::new(&self, item_node, acl.to_vec()));
+            let acl = acl.to_vec();
+            match self.decode_item_node(name.clone(), node.clone(), &decode) {
+                Some(item_node) => removed.push(RemovedNode::new(&self, item_node, acl)),
+                // Servers before release 0.3.0 choose by the name alone.
+                None if node.stat.ephemeral_owner == 0 => {
+                    self.spawn_put_back(UndeliveredNode { name, node, acl });
+                }
+                None => {}
+            }
         }
         Ok(removed)
     }
@@ -202,8 +244,7 @@ impl QueueState {
             items.push(ExpectedNode::new(zk, path, node.stat.czxid));
         }
 
-        let results = commit_if_present(zk, &txn, &items).await?;
-        if results.is_none() {
+        if let CommitEnd::Gone(_) = commit_if_present(zk, &txn, &items).await? {
             return Ok(Vec::new());
         }
         let removed = nodes
@@ -212,51 +253,52 @@ impl QueueState {
         Ok(removed.collect())
     }
 
-    /// Returns a removed item to the queue. If a quota is full, this waits for room, because no
-    /// other copy of the item exists.
-    async fn put_back(
+    /// Removes a znode with several items if this consumer may put them back, and otherwise only
+    /// its first item. The result is empty if the znode is gone.
+    async fn remove_some_items<T>(
         self: &Arc<Self>,
-        name: &str,
-        czxid: Zxid,
-        data: &Bytes,
-        acl: &[Acl],
-    ) -> Result<()> {
-        let mut backoff = TaskBackoff::new(&self.zk, &self.item_path(name));
-        loop {
-            match self.try_put_back(name, czxid, data, acl).await {
-                Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => {
-                    backoff.wait_after(error).await?;
-                }
-                result => return result,
+        zk: &Handle,
+        mut item_node: ItemNode<T>,
+        acl: Vec<Acl>,
+    ) -> Result<Vec<RemovedNode<T>>> {
+        let path = self.item_path(&item_node.name);
+        let Node { data, stat, .. } = item_node.node.clone();
+        let expected = [ExpectedNode::new(zk, path.clone(), stat.czxid)];
+
+        // The create proves the permission, and leaves nothing behind.
+        let delete = item_txn(zk).op(zk.delete(&path).version(stat.version));
+        let proof = delete.op(zk.create(&path, "").acl(acl.clone()));
+        let end = match commit_if_present(zk, &proof.delete(&path), &expected).await {
+            // An item that is put back waits for room.
+            Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => {
+                return self.delete_items(zk, vec![(item_node, acl)]).await;
             }
-        }
+            Err(Error::Client(error))
+                if error.kind() == ErrorKind::NoAuth && error.txn_index() == Some(1) =>
+            {
+                let format = self.options.format;
+                let rest = format.keep_last_items(data.clone(), item_node.items.len() - 1);
+                item_node.items.truncate(1);
+                item_node.node.data = format.keep_first_item(data);
+                let write = item_txn(zk).op(zk.set(&path, rest).version(stat.version));
+                let end = commit_if_present(zk, &write, &expected).await;
+                end.map_err(explain_refused_write)?
+            }
+            end => end?,
+        };
+        Ok(match end {
+            CommitEnd::Applied(_) => vec![RemovedNode::new(self, item_node, acl)],
+            CommitEnd::Gone(_) => Vec::new(),
+        })
     }
+}
 
-    async fn try_put_back(
-        self: &Arc<Self>,
-        name: &str,
-        czxid: Zxid,
-        data: &Bytes,
-        acl: &[Acl],
-    ) -> Result<()> {
-        let zk = self.zk.until_answered();
-        // Under its old name, the item keeps its position. But if the directory was created again,
-        // a future item will need that name.
-        let directory = zk.exists(self.items_path()).await?;
-        if directory.is_some_and(|stat| stat.czxid <= czxid) {
-            let txn = zk
-                .txn()
-                .op(zk.create(self.item_path(name), data).acl(acl.to_vec()));
-            match txn.commit_once().await {
-                Ok(_) => return Ok(()),
-                Err(error) if is_write_conflict(&error) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-
-        let key = self.options.format.parse(name);
-        let rank = key.map_or(Rank::Arrival, |key| key.rank);
-        self.put_with(acl, vec![(rank, data.clone())]).await
+fn explain_refused_write(error: Error) -> Error {
+    const REMEDY: &str = "the znode has several items, so use item_batches, or give the consumer \
+                          the permission to add items";
+    match error {
+        Error::Client(cause) if cause.kind() == ErrorKind::NoAuth => cause.with_hint(REMEDY).into(),
+        error => error,
     }
 }
 
@@ -265,8 +307,7 @@ impl QueueState {
 pub(super) struct RemovedNode<T> {
     queue: Arc<QueueState>,
     name: String,
-    czxid: Zxid,
-    data: Bytes,
+    node: Node,
     acl: Vec<Acl>,
     items: std::vec::IntoIter<T>,
 }
@@ -277,8 +318,7 @@ impl<T> RemovedNode<T> {
         Self {
             queue: Arc::clone(queue),
             name,
-            czxid: node.stat.czxid,
-            data: node.data,
+            node,
             acl,
             items: items.into_iter(),
         }
@@ -299,18 +339,12 @@ impl<T> Drop for RemovedNode<T> {
             return;
         }
 
-        let queue = Arc::clone(&self.queue);
         let name = std::mem::take(&mut self.name);
         let acl = std::mem::take(&mut self.acl);
-        let czxid = self.czxid;
-        let format = queue.options.format;
-        let data = format.keep_last_items(self.data.clone(), self.items.len());
-        self.queue.zk.spawn_final_task(async move {
-            let result = queue.put_back(&name, czxid, &data, &acl).await;
-            if let Err(error) = result {
-                let path = queue.item_path(&name);
-                warn!(path, %error, "cannot put back an item that was removed, so it is lost");
-            }
-        });
+        let mut node = self.node.clone();
+        let format = self.queue.options.format;
+        node.data = format.keep_last_items(node.data, self.items.len());
+        self.queue
+            .spawn_put_back(UndeliveredNode { name, node, acl });
     }
 }

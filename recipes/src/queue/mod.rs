@@ -19,15 +19,18 @@
 mod acknowledgement;
 mod admission;
 mod claim;
+mod claim_check;
 mod claim_delay;
 pub(crate) mod claim_source;
 pub(crate) mod consumer;
 mod delivery;
+mod due_clock;
 pub(crate) mod failed_items;
 mod into_item;
 pub(crate) mod item_node;
 mod items;
-mod producer;
+pub(crate) mod producer;
+mod put_back;
 mod queues;
 mod removal_task;
 mod skipped_items;
@@ -71,8 +74,8 @@ options! {
         /// a poison message blocks its consumer. Default: `100ms`.
         backoff(Duration): Duration = Duration::from_millis(100), as "humantime_serde";
         /// Sets the number of items at which producers wait. A queue value and its clones keep this
-        /// limit exactly. Separate producers can exceed it if they count the items at the same
-        /// time. Default: no limit.
+        /// limit exactly. Separate producers that count the items at the same time can exceed it
+        /// by one call each. Default: no limit.
         max_items(u32): Option<u32> = None;
         /// Sets how long a killed or paused producer can delay the others that wait for room. A
         /// producer leaves their line after this time, and watches the items itself. Only tests

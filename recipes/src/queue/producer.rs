@@ -4,33 +4,61 @@
 //! reply cannot search for it. Each put therefore uses [`Txn::commit_once`].
 //!
 //! With [`max_items`](super::QueueOptions::max_items), the producer counts the items first, and
-//! waits while there are too many. The servers cannot check that number in a transaction, so only
-//! a local lock keeps two puts from using the same room. The puts that wait for it share one count:
-//! see [`admission`](super::admission).
+//! waits while there are too many. A local lock keeps two puts from using the same room. The puts
+//! that wait for it share one count: see [`admission`](super::admission).
 
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::future::try_join;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
-use zk_client::__private::LeafKind;
-use zk_client::{Acl, Handle, Txn};
+use zk_client::__private::{LeafKind, StatCondition};
+use zk_client::ops::TxnOp;
+use zk_client::{Acl, ErrorKind, Handle, Outcome, Txn};
 
+use super::admission::RoomCount;
 use super::state::{QueueState, count_children, is_missing};
 use crate::error::{Error, Result};
 use crate::layout::{QueueFormat, Rank, parse_job_time};
 use crate::lock::lock_queue::wait_for_children;
 use crate::support::arguments::invalid_argument;
 use crate::support::attempts::RetryExt;
-use crate::support::clock::now;
+use crate::support::clock::{now, try_read_ensemble_clock, wall_clock_now};
 use crate::support::task::on_task_failure;
 
+/// The znodes that a transaction adds.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct NewItems {
+    pub(crate) count: usize,
+    /// Whether they are in the directory of the delayed jobs.
+    pub(crate) are_delayed_jobs: bool,
+}
+
+impl NewItems {
+    pub(crate) const fn ready(count: usize) -> Self {
+        let are_delayed_jobs = false;
+        Self {
+            count,
+            are_delayed_jobs,
+        }
+    }
+}
+
 impl QueueState {
+    /// The time at which a delay begins. It is the later one of this host's time and the
+    /// ensemble's, so that no single wrong clock shortens the delay.
+    pub(super) async fn read_start_of_delay(&self) -> Result<SystemTime> {
+        self.options.check(&self.path)?;
+        let ensemble_time = try_read_ensemble_clock(&self.zk.retrying()).await?;
+        let own_time = wall_clock_now();
+        Ok(ensemble_time.map_or(own_time, |time| time.max(own_time)))
+    }
+
     /// Adds a znode for each entry, all in one transaction.
     pub(super) async fn put(self: &Arc<Self>, nodes: Vec<(Rank, Bytes)>) -> Result<()> {
         self.options.check(&self.path)?;
@@ -54,15 +82,17 @@ impl QueueState {
             let prefix = self.item_path(&self.name_prefix(rank)?);
             txn = txn.op(zk.create(prefix, data).acl(acl).sequential());
         }
-        self.commit_when_items_fit(txn, count).await
+        self.commit_when_items_fit(txn, NewItems::ready(count))
+            .await
     }
 
-    /// Waits until the queue has room for `count` items, and then commits `txn` exactly once.
+    /// Waits until the queue has room for the items, and then commits `txn` exactly once.
     pub(crate) async fn commit_when_items_fit(
         self: &Arc<Self>,
         txn: Txn,
-        count: usize,
+        items: NewItems,
     ) -> Result<()> {
+        let count = items.count;
         let Some(max_items) = self.options.max_items.filter(|_| count > 0) else {
             return self.add_items(txn).await;
         };
@@ -70,7 +100,14 @@ impl QueueState {
             let expected = "no more than the queue may hold; add them in smaller batches";
             return Err(invalid_argument("items", count, expected));
         }
-        self.add_items_when_admitted(txn, count).await
+        let mut may_share_count = true;
+        loop {
+            let added = self.add_items_when_admitted(txn.clone(), items, may_share_count);
+            if added.await? {
+                return Ok(());
+            }
+            may_share_count = false;
+        }
     }
 
     /// The part of an item's name before its sequence number.
@@ -82,19 +119,28 @@ impl QueueState {
         })
     }
 
-    /// Commits `txn` as soon as this put or another one has found room for its `count` items.
-    async fn add_items_when_admitted(self: &Arc<Self>, txn: Txn, count: usize) -> Result<()> {
-        let (ticket, admitted) = self.waiting_puts.enqueue(count);
+    /// Commits `txn` as soon as this put or another one has found room for its items. Returns
+    /// `false` if the server has not confirmed the count of the other put.
+    async fn add_items_when_admitted(
+        self: &Arc<Self>,
+        txn: Txn,
+        items: NewItems,
+        may_share_count: bool,
+    ) -> Result<bool> {
+        let (ticket, admitted) = self.waiting_puts.enqueue(items.count, may_share_count);
         let queue = Arc::clone(self);
         // Tasks hold the lock, so that a put that nobody polls does not block the others.
         let mut commit = AbortOnDropHandle::new(tokio::spawn(async move {
-            let _room = admitted.await.map_err(|_| Error::Stopped)?;
-            queue.add_items(txn).await
+            let admission = admitted.await.map_err(|_| Error::Stopped)?;
+            match admission.shared_count {
+                Some(room) if !txn.is_empty() => queue.add_items_if_free(txn, items, room).await,
+                _ => queue.add_items(txn).await.map(|()| true),
+            }
         }));
         tokio::select! {
             biased;
             committed = &mut commit => return committed.map_err(on_task_failure)?,
-            Err(error) = self.find_room(ticket.number, count) => if ticket.withdraw() {
+            Err(error) = self.find_room(ticket.number, items.count) => if ticket.withdraw() {
                 return Err(error);
             },
         }
@@ -142,7 +188,7 @@ impl QueueState {
         let zk = self.zk.until_answered();
         let mut directories = vec![self.items_path()];
         directories.extend(self.delayed_path.clone());
-        let has_room = || async { Ok(self.count_free_items(&zk, count).await? >= count) };
+        let has_room = || async { Ok(self.count_room(&zk, count).await?.free_items >= count) };
         wait_for_children(&zk, &directories, has_room).await
     }
 
@@ -165,14 +211,14 @@ impl QueueState {
             Ok(lock) => lock,
             Err(_) => {
                 // Without this request, the timeouts of the waiting puts would add up.
-                if self.count_free_items(&zk, count).await? < count {
+                if self.count_room(&zk, count).await?.free_items < count {
                     return Ok(());
                 }
                 Arc::clone(room).lock_owned().await
             }
         };
-        let free_items = self.count_free_items(&zk, count).await?;
-        self.waiting_puts.admit(ticket, free_items, lock);
+        let room = self.count_room(&zk, count).await?;
+        self.waiting_puts.admit(ticket, room, lock);
         Ok(())
     }
 
@@ -185,6 +231,51 @@ impl QueueState {
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    /// Commits `txn` if the server finds room for its items. Returns `false` otherwise.
+    async fn add_items_if_free(&self, txn: Txn, items: NewItems, room: RoomCount) -> Result<bool> {
+        let checks = self.room_checks(items, room);
+        let check_count = checks.len();
+        let txn = txn.prepend_ops(checks);
+        loop {
+            let Err(error) = txn.commit_once_without_results().await else {
+                return Ok(true);
+            };
+            let is_in_check = error.txn_index().is_some_and(|index| index < check_count);
+            let lacks_checks = matches!(
+                error.kind(),
+                ErrorKind::Unimplemented | ErrorKind::RequestTooLong { .. }
+            );
+            if error.outcome() != Outcome::NotApplied || !(is_in_check || lacks_checks) {
+                return Err(error.without_first_ops(check_count).into());
+            }
+            // The put reports a refusal of the directories later, if it needs them itself.
+            if !is_missing(&error) || self.create_directories().await.is_err() {
+                return Ok(false);
+            }
+        }
+    }
+
+    /// The conditions under which the items fit. A job queue has two directories. The one that gets
+    /// no item may use a quarter of the room, because its jobs come and go too.
+    fn room_checks(&self, items: NewItems, room: RoomCount) -> Vec<TxnOp> {
+        let check = |path: &str, max| self.zk.check_stat(path, StatCondition::MaxChildren(max));
+        let spare = room.free_items - items.count;
+        let Some(delayed_path) = &self.delayed_path else {
+            return vec![check(&self.items_path(), room.ready_children + spare)];
+        };
+        let delayed_spare = match items.are_delayed_jobs {
+            true => spare - spare / 4,
+            false => spare / 4,
+        };
+        vec![
+            check(
+                &self.items_path(),
+                room.ready_children + spare - delayed_spare,
+            ),
+            check(delayed_path, room.delayed_children + delayed_spare),
+        ]
     }
 
     async fn create_directories(&self) -> Result<()> {
@@ -201,9 +292,9 @@ impl QueueState {
         Ok(())
     }
 
-    /// Returns how many more items fit. Foreign names count as items, unless they decide whether
+    /// Counts how many more items fit. Foreign names count as items, unless they decide whether
     /// the `needed` ones fit: they never leave, so they could keep a small queue full for ever.
-    async fn count_free_items(&self, zk: &Handle, needed: usize) -> Result<usize> {
+    async fn count_room(&self, zk: &Handle, needed: usize) -> Result<RoomCount> {
         let max_items = self.options.max_items.unwrap_or(u32::MAX) as usize;
         let count_delayed = async {
             match &self.delayed_path {
@@ -212,8 +303,9 @@ impl QueueState {
             }
         };
         let directory = self.items_path();
-        let (mut ready, mut delayed) =
+        let (ready_children, delayed_children) =
             try_join(count_children(zk, &directory), count_delayed).await?;
+        let (mut ready, mut delayed) = (ready_children, delayed_children);
         if ready + delayed + needed > max_items {
             ready = self
                 .count_listed_items(zk, ready, LISTED_FOR_PUT_MAX)
@@ -227,7 +319,11 @@ impl QueueState {
             let names = children.iter().flat_map(|children| &children.names);
             delayed = names.filter_map(|name| parse_job_time(name)).count();
         }
-        Ok(max_items.saturating_sub(ready + delayed))
+        Ok(RoomCount {
+            free_items: max_items.saturating_sub(ready + delayed),
+            ready_children,
+            delayed_children,
+        })
     }
 }
 

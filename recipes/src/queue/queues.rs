@@ -75,8 +75,9 @@ macro_rules! queue {
                 Self { state, codec: Arc::new(codec), is_raw }
             }
 
-            /// The number of items, including those that are claimed or not due. Above 10,000, it
-            /// also includes children of the queue's znode that are not items.
+            /// The number of items, including those that are claimed or not due. It shows each
+            /// write that has finished before the call, unless the server is read-only. The call
+            /// reads only names, and above 10,000 it counts all children of the queue's znode.
             ///
             /// # Errors
             /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
@@ -121,7 +122,8 @@ macro_rules! queue {
 
             fn removal_source(&self) -> RemovalSource<T> {
                 let queue = Arc::clone(&self.state);
-                RemovalSource { queue, decode: self.decoder(), is_raw: self.is_raw }
+                let (decode, is_raw) = (self.decoder(), self.is_raw);
+                RemovalSource { queue, decode, is_raw, returns_single_items: false }
             }
 
             fn decoder(&self) -> ItemDecoder<T> {
@@ -219,19 +221,22 @@ queue! {
     ///
     /// A `Queue` and its clones share their counts of the items, so they keep the limit. Separate
     /// producers that count the items at the same time can exceed it by one call each. So can the
-    /// items that a dropped [`items`](Self::items) stream puts back.
+    /// items that a dropped [`items`](Self::items) stream puts back. With `zk-server`, concurrent
+    /// puts share their round trips. Apache's server cannot check the limit in a transaction, so
+    /// there they take turns.
     ///
     /// # Purging a queue
     /// To purge a queue that is in use, delete its items and keep their directory. A new directory
     /// would use the same names again, and a transaction cannot tell two znodes with the same name
     /// apart.
     ///
-    /// In case the directory is deleted anyway, a consumer compares the item's czxid directly
-    /// before each write. If a new item has taken the name, the work in `run` does not stop, but
-    /// `ack` fails with `Error::Lost`, and the new item is delivered after that. Two gaps remain.
-    /// If the item is replaced while the write is on its way, the write hits the new item. And an
-    /// item that is put back at that moment can take a name that the new directory has yet to
-    /// assign. The `put` that needs this name then fails until the item is consumed.
+    /// In case the directory is deleted anyway, each write of a consumer depends on the item's
+    /// czxid. If a new item has taken the name, the work in `run` does not stop, but `ack` fails
+    /// with `Error::Lost`, and the new item is delivered after that. Two gaps remain. Apache's
+    /// server cannot check a czxid, so the consumer compares it directly before the write, which
+    /// hits an item that is replaced while the write is on its way. And an item that is put back at
+    /// that moment can take a name that the new directory has yet to assign. The `put` that needs
+    /// this name then fails until the item is consumed.
     ///
     /// # Znodes and permissions
     /// An item is the znode `<path>/queue-<sequence>`, or has the name that the library of its
@@ -240,6 +245,12 @@ queue! {
     /// the ACLs forbid that directory, the claims are in `<path>/.zk-claims`. So to share a queue
     /// with kazoo's `Queue` or Curator's delay queue, a client needs the permission to create
     /// znodes in the queue's parent.
+    ///
+    /// A consumer logs a warning about a znode that has the name of an item, but is ephemeral, has
+    /// children, or has data in another format. It neither delivers nor changes that znode. If the
+    /// directory of the claims belongs to somebody else, such as a second queue, the stream reports
+    /// [`Error::ForeignZnode`](crate::Error::ForeignZnode). [`QueueOptions::claims`] then chooses
+    /// another directory.
     ///
     /// # Quotas
     /// `items` and `ack` need no space, so they work with a full quota. But if the quota also
@@ -346,8 +357,11 @@ impl<T> PriorityQueue<T> {
 
 queue! {
     /// A [`Queue`] that delivers each item at its own time. See [the guide](crate::guide::queues).
-    /// It is compatible with Curator's `DistributedDelayQueue`. The clocks of the clients determine
-    /// when an item is due. Only Curator's format has delays.
+    /// It is compatible with Curator's `DistributedDelayQueue`. Only Curator's format has delays.
+    ///
+    /// An item is due when both the consumer's clock and the ensemble's have reached its time.
+    /// While items are due, a consumer reads the ensemble's clock every 30 s, which is a write to a
+    /// [marker](crate#markers). If the ACLs or a full quota refuse that, its own clock decides.
     ///
     /// ```
     /// # use {std::time::Duration, zk_recipes::*};
@@ -369,13 +383,22 @@ impl<T> DelayQueue<T> {
         self.put_all([(time, item)]).await
     }
 
-    /// Adds an item that is delivered after `delay`.
+    /// Adds an item that is delivered after `delay`. The delay begins at the time of this host's
+    /// clock or of the ensemble's, whichever is later. Reading the latter costs one more write.
     ///
     /// # Errors
     /// As [`put_at`](Self::put_at).
     pub async fn put_after(&self, delay: Duration, item: impl IntoItem<T>) -> Result<()> {
         check_delay(delay)?;
-        self.put_at(wall_clock_now() + delay, item).await
+        let data = self
+            .state
+            .options
+            .format
+            .encode(item.encode_with(&*self.codec)?);
+        let due = self.state.read_start_of_delay().await? + delay;
+        self.state
+            .put(vec![(Rank::At(to_unix_ms(due)), data)])
+            .await
     }
 
     /// Adds several items with their times in one transaction.

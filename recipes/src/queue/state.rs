@@ -6,19 +6,24 @@ use std::time::Duration;
 
 use tracing::debug;
 use zk_client::__private::AclRule;
-use zk_client::{ErrorKind, Handle, Node, Outcome, Parents};
+use zk_client::{ErrorKind, Handle, Node, Outcome, Parents, Stat};
 use zk_proto::path::parent_of;
 
 use super::QueueOptions;
 use super::admission::WaitingPuts;
+use super::claim_check::check_claims_directory;
 use super::failed_items::FailedItems;
+use super::put_back::KeptItems;
 use crate::error::{Result, is_write_conflict};
 use crate::guard::held_nodes::HeldNodes;
-use crate::layout::{LockKind, QueueFormat, child_path};
+use crate::layout::{
+    CLAIMS_SUFFIX, INNER_CLAIMS, KAZOO_CLAIMS, KAZOO_ITEMS, LockKind, QueueFormat, child_path,
+};
 use crate::lock::lock_queue::LockQueue;
 use crate::lock::options::LockOptions;
 use crate::support::arguments::invalid_argument;
 use crate::support::attempts::{Attempt, RetryExt, in_session, repeat, with_timeout};
+use crate::support::stale_reads::read_after_sync;
 
 /// The state that a queue shares with its clones and its consumers.
 #[derive(Debug)]
@@ -32,6 +37,7 @@ pub(crate) struct QueueState {
     line_parent: OnceLock<String>,
     pub(super) waiting_puts: WaitingPuts,
     pub(super) failed_items: Mutex<FailedItems>,
+    pub(super) kept_items: KeptItems,
     /// Whether a job has failed here since the consumer has last drawn its delay.
     pub(crate) has_failed_job: AtomicBool,
     /// The directory of a job queue's delayed jobs. They count towards the limit on the items.
@@ -45,7 +51,7 @@ impl QueueState {
         let claims_path = match &options.claims {
             Some(claims) => OnceLock::from(claims.clone()),
             None if options.format == QueueFormat::KazooLocking => {
-                child_path(&path, "taken").into()
+                child_path(&path, KAZOO_CLAIMS).into()
             }
             None if path == "/" && zk.root() == "/" => child_path(&path, INNER_CLAIMS).into(),
             None => OnceLock::new(),
@@ -59,6 +65,7 @@ impl QueueState {
             line_parent: OnceLock::new(),
             waiting_puts: WaitingPuts::default(),
             failed_items: Mutex::default(),
+            kept_items: KeptItems::default(),
             has_failed_job: AtomicBool::new(false),
             delayed_path: None,
         }
@@ -86,7 +93,9 @@ impl QueueState {
 
     pub(super) async fn len(&self) -> Result<usize> {
         self.options.check(&self.path)?;
-        self.count_items(&self.zk.retrying(), LISTED_FOR_LEN_MAX)
+        let (zk, directory) = (self.zk.retrying(), self.items_path());
+        let stat = read_after_sync(&zk, &directory, || zk.exists(&directory).into_future());
+        self.count_listed_items(&zk, child_count(stat.await?), LISTED_FOR_LEN_MAX)
             .await
     }
 
@@ -139,7 +148,7 @@ impl QueueState {
             }
         } else {
             let outer = outer_claims_path(&self.path);
-            if zk.exists(&outer).await?.is_some() {
+            if check_claims_directory(zk, &outer).await? {
                 return Ok(Some(outer));
             }
         }
@@ -211,7 +220,7 @@ impl QueueState {
 
     pub(super) fn items_path(&self) -> String {
         match self.options.format {
-            QueueFormat::KazooLocking => child_path(&self.path, "entries"),
+            QueueFormat::KazooLocking => child_path(&self.path, KAZOO_ITEMS),
             _ => self.path.clone(),
         }
     }
@@ -234,13 +243,8 @@ impl QueueState {
         self.claims_zk.with_markers_down_to(&self.claims_path())
     }
 
-    /// Counts all children as items if there are more than `listed_max`.
-    async fn count_items(&self, zk: &Handle, listed_max: usize) -> Result<usize> {
-        let count = count_children(zk, &self.items_path()).await?;
-        self.count_listed_items(zk, count, listed_max).await
-    }
-
-    /// Like [`count_items`](Self::count_items), for a directory with `count` children.
+    /// Counts the items in their directory, which has `count` children. Counts all children as
+    /// items if there are more than `listed_max`.
     pub(super) async fn count_listed_items(
         &self,
         zk: &Handle,
@@ -281,12 +285,15 @@ impl QueueState {
 
 /// Returns zero for a missing znode.
 pub(crate) async fn count_children(zk: &Handle, path: &str) -> Result<usize> {
-    let stat = zk.exists(path).await?;
-    Ok(stat.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0)))
+    Ok(child_count(zk.exists(path).await?))
+}
+
+fn child_count(stat: Option<Stat>) -> usize {
+    stat.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0))
 }
 
 fn outer_claims_path(queue_path: &str) -> String {
-    format!("{queue_path}-claims")
+    format!("{queue_path}{CLAIMS_SUFFIX}")
 }
 
 /// Whether the servers rejected a request because a znode does not exist.
@@ -294,7 +301,6 @@ pub(crate) fn is_missing(error: &zk_client::Error) -> bool {
     error.kind() == ErrorKind::NoNode && error.outcome() == Outcome::NotApplied
 }
 
-const INNER_CLAIMS: &str = ".zk-claims";
 const CLAIMS_IN_CHROOT: &str = "a queue whose claims are inside the chroot";
 
 /// The longest list that `len` reads to distinguish items from other children.

@@ -16,11 +16,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rand::seq::IteratorRandom;
-use tokio::time::sleep;
+use tokio::time::{sleep, sleep_until};
 use tracing::warn;
 use zk_client::ErrorKind;
 
+use super::claim_check::ClaimCheck;
 use super::claim_delay::ClaimDelay;
+use super::due_clock::DueClock;
 use super::failed_items::ItemOrigin;
 use super::skipped_items::SkippedItems;
 use super::state::QueueState;
@@ -28,7 +30,7 @@ use super::watched_children::{ItemKeyAndName, NameChange, WatchedChildren};
 use crate::error::{Result, is_write_conflict};
 use crate::layout::{ItemKey, Rank};
 use crate::support::attempts::{RetryExt, wait_for_event};
-use crate::support::clock::{now, to_unix_ms, wall_clock_now};
+use crate::support::clock::now;
 use crate::support::environment::{count_znode_visit, rng};
 
 /// Consumers that compete choose among at most this number of items, or of batches.
@@ -51,6 +53,8 @@ pub(super) struct UnclaimedItems {
     /// The directory of the items at the last list. `None` if it did not exist.
     directory: Option<ItemOrigin>,
     claims: WatchedChildren<ItemKey>,
+    claim_check: ClaimCheck,
+    clock: DueClock,
     /// The number of items among which this consumer chooses. If several consumers all chose the
     /// first item, most of them would fail.
     choice_window: usize,
@@ -73,6 +77,8 @@ impl UnclaimedItems {
             next_failure: 0,
             directory: None,
             claims: WatchedChildren::start_watching(&zk, &queue.claims_path(), parse).await?,
+            claim_check: ClaimCheck::default(),
+            clock: DueClock::default(),
             choice_window: 1,
         })
     }
@@ -206,6 +212,12 @@ impl UnclaimedItems {
             self.on_name_change(change);
         }
         self.skip_failed_items();
+        let next = self.fresh_items().next().map(|(key, _)| key.rank);
+        if let Some(next @ Rank::At(_)) = next {
+            let zk = self.queue.zk.until_answered();
+            // This is a large future, which the other queues do not need.
+            Box::pin(self.clock.update(&zk, &self.queue.path, next)).await?;
+        }
         Ok(())
     }
 
@@ -251,9 +263,8 @@ impl UnclaimedItems {
     }
 
     fn fresh_due_items(&self) -> impl Iterator<Item = &ItemKeyAndName> {
-        let now_ms = to_unix_ms(wall_clock_now());
         self.fresh_items()
-            .take_while(move |(key, _)| time_until_due(*key, now_ms).is_zero())
+            .take_while(|(key, _)| self.clock.is_due(key.rank))
     }
 
     fn fresh_items(&self) -> impl Iterator<Item = &ItemKeyAndName> {
@@ -264,7 +275,7 @@ impl UnclaimedItems {
     /// The time until this consumer may take an item. `None` if only an event can bring one.
     fn time_until_next_item(&self) -> Option<Duration> {
         let fresh = self.fresh_items().next();
-        let fresh = fresh.map(|(key, _)| time_until_due(*key, to_unix_ms(wall_clock_now())));
+        let fresh = fresh.map(|(key, _)| self.clock.time_until_due(key.rank));
         let retry = self.skipped.unclaimed(&self.claims.names).next();
         let retry = retry.map(|(end, _)| *end - now());
         fresh.into_iter().chain(retry).min()
@@ -278,8 +289,13 @@ impl UnclaimedItems {
                 None => std::future::pending().await,
             }
         };
+        let check_at = self.claim_check.plan(&self.claims.names);
         tokio::select! {
             biased;
+            () = sleep_until(check_at.unwrap_or_else(now)), if check_at.is_some() => {
+                let (zk, directory) = (self.queue.zk.until_answered(), self.queue.claims_path());
+                Box::pin(self.claim_check.run(&zk, &directory, &self.claims.names)).await?;
+            }
             changed = self.items.wait_for_event() => changed?,
             changed = self.claims.wait_for_event() => changed?,
             due = wait_for_event(due) => if due.is_none() {
@@ -289,13 +305,5 @@ impl UnclaimedItems {
             }
         }
         Ok(())
-    }
-}
-
-/// The time until an item is due.
-fn time_until_due(key: ItemKey, now_ms: u64) -> Duration {
-    match key.rank {
-        Rank::At(ms) => Duration::from_millis(ms.saturating_sub(now_ms)),
-        Rank::Arrival | Rank::Priority(_) => Duration::ZERO,
     }
 }

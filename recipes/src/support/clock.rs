@@ -1,4 +1,4 @@
-//! The two clocks that recipes read.
+//! The clocks that recipes read.
 #![expect(
     clippy::disallowed_methods,
     reason = "leases and delays end by a clock"
@@ -7,7 +7,9 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::Instant;
+use zk_client::{ErrorKind, Handle, Outcome};
 
+use crate::error::Result;
 use crate::support::environment::TIME_OF_DAY;
 
 pub(crate) fn now() -> Instant {
@@ -16,6 +18,19 @@ pub(crate) fn now() -> Instant {
 
 pub(crate) fn wall_clock_now() -> SystemTime {
     TIME_OF_DAY.get().unwrap_or_else(SystemTime::now)
+}
+
+/// Reads the ensemble's clock, which costs one write to a marker. Returns `None` if the ACLs or a
+/// full quota allow this client no marker.
+pub(crate) async fn try_read_ensemble_clock(zk: &Handle) -> Result<Option<SystemTime>> {
+    match zk.read_clock_ms().await {
+        Ok(ms) => Ok(Some(from_unix_ms(ms))),
+        Err(error) if matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::QuotaExceeded) => {
+            Ok(None)
+        }
+        // The caller has written nothing of its own yet.
+        Err(error) => Err(error.with_outcome(Outcome::NotApplied).into()),
+    }
 }
 
 /// Converts milliseconds since 1970, as in a Stat. An earlier time becomes 1970.

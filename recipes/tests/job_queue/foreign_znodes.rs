@@ -1,6 +1,9 @@
-//! A znode that is no job, or a job that a client may not read, hides no other job.
+//! A znode that is no job, or a job that a client may not read, hides no other job. A queue
+//! changes no znode of somebody else.
 
 use zk_client::{Acl, ErrorKind, Id, Perms};
+
+use zk_recipes::Error;
 
 use super::*;
 use crate::common::{ProxiedClient, start_with_client};
@@ -94,4 +97,101 @@ async fn a_client_that_may_not_list_the_ready_jobs_can_cancel_a_delayed_one() {
     zk.set_acl("/jobs/ready", private_acl()).await.unwrap();
     assert_eq!(jobs.delete(id).await, Ok(true));
     assert_eq!(jobs.delete(id).await, Ok(false));
+}
+
+#[tokio::test]
+async fn no_worker_and_no_operator_changes_a_foreign_znode_at_a_name_of_the_layout() {
+    let names = [
+        "ready",
+        "running",
+        "delayed",
+        "dead",
+        "done",
+        "paused",
+        "ready/qn-0000000900",
+        "delayed/2024-report",
+        "dead/2024-report",
+    ];
+    for (index, name) in names.into_iter().enumerate() {
+        for is_ephemeral in [false, true] {
+            // An ephemeral znode can have no children, so the queue cannot use it as a directory.
+            if is_ephemeral && index < 4 {
+                continue;
+            }
+            let (server, zk) = start_with_client().await;
+            let path = format!("/jobs/{name}");
+            zk.ensure(path.rsplit_once('/').unwrap().0).await.unwrap();
+            let create = match is_ephemeral {
+                true if name.contains('/') => zk.create(&path, r#"{"args":9}"#).ephemeral(),
+                true => zk.create(&path, "").ephemeral(),
+                false => zk.create(&path, "a value"),
+            };
+            create.await.unwrap();
+            let read = async || {
+                let node = zk.get(&path).await.unwrap();
+                (node.data, node.stat.czxid, node.stat.version)
+            };
+            let before = read().await;
+
+            let without_extensions = ProxiedClient::connect_without_extensions(&server).await;
+            for client in [&zk, &without_extensions.zk] {
+                use_all_calls(client, name).await;
+                assert_eq!(read().await, before, "{name}");
+            }
+        }
+    }
+}
+
+/// Lets one job succeed after a retry and two die, and then calls each action of an operator.
+async fn use_all_calls(zk: &Client, foreign_name: &str) {
+    let jobs = open_jobs(zk, quick_retries().max_dead_letters(1));
+    let mut worker = TestWorker::start(&jobs);
+    jobs.put(&1).await.unwrap();
+    worker.next_attempt().await.fail("once");
+    let retry = worker.next_attempt().await;
+    assert_eq!(retry.id(), (1, 2), "{foreign_name}");
+    retry.finish();
+    for args in [2, 3] {
+        jobs.put(&args).await.unwrap();
+        let attempt = worker.next_attempt().await;
+        assert_eq!(attempt.id(), (args, 1), "{foreign_name}");
+        attempt.fail(JobError::permanent("a bug"));
+    }
+    let foreign = |directory| usize::from(foreign_name.starts_with(directory));
+    wait_for_counts(
+        &jobs,
+        [
+            foreign("ready/"),
+            0,
+            foreign("delayed/"),
+            1 + foreign("dead/"),
+        ],
+    )
+    .await;
+    worker.stop().await;
+
+    assert_eq!(jobs.retry_all(JobState::Dead).await, Ok(1));
+    assert_eq!(jobs.purge(JobState::Ready).await, Ok(1));
+    for state in [JobState::Delayed, JobState::Dead] {
+        assert_eq!(jobs.purge(state).await, Ok(0));
+    }
+    for result in [jobs.pause().await, jobs.resume().await] {
+        match foreign_name {
+            "paused" => assert!(matches!(result, Err(Error::ForeignZnode { .. }))),
+            _ => result.unwrap(),
+        }
+    }
+    assert!(!jobs.stats().await.unwrap().is_paused);
+}
+
+#[tokio::test]
+async fn a_job_of_another_program_is_purged_and_a_znode_that_is_no_job_is_deleted_by_its_id() {
+    let (_server, zk) = start_with_client().await;
+    zk.ensure("/jobs/dead").await.unwrap();
+    zk.create("/jobs/dead/1-a", r#"{"args":1}"#).await.unwrap();
+    zk.create("/jobs/dead/2-a", "no job").await.unwrap();
+    let jobs = open_jobs(&zk, JobQueueOptions::default());
+    assert_eq!(jobs.purge(JobState::Dead).await, Ok(1));
+    let left = read_only_job(&jobs, JobState::Dead).await;
+    assert_eq!(jobs.delete(left.id).await, Ok(true));
 }

@@ -5,6 +5,8 @@ use std::time::UNIX_EPOCH;
 use zk_client::{Acl, Id, Perms, Txn};
 use zk_recipes::Error;
 
+use zk_testkit::TestServer;
+
 use super::*;
 use crate::common::{connect_to, start_with_client, use_test_runtime};
 use crate::warnings::wait_for_warning;
@@ -89,6 +91,40 @@ async fn a_queue_that_a_full_quota_has_stopped_drains_when_the_quota_is_raised()
         or_timeout(run).await.unwrap();
         done.sort_unstable();
         assert_eq!(done, [1, 2, 3]);
+    }
+}
+
+#[tokio::test]
+async fn a_queue_that_has_filled_the_tree_drains_although_each_job_fails_twice() {
+    // The sizes are just below the steps in which the server counts memory.
+    for (count, args_bytes, error_bytes) in [(10, 52, 1), (10, 500, 300), (32, 4020, 1000)] {
+        let start = TestServer::start_with(|config| config.core.memory.tree_bytes = Some(1 << 20));
+        let server = start.await.unwrap();
+        let zk = connect_to(&server).await;
+        let jobs = JobQueue::<String>::with_options(&zk, "/jobs", quick_retries());
+        jobs.put_all(&vec!["x".repeat(args_bytes); count])
+            .await
+            .unwrap();
+        for bytes in [100_000, 10_000, 1_000, 1] {
+            while zk
+                .create("/filler-", vec![0; bytes])
+                .sequential()
+                .await
+                .is_ok()
+            {}
+        }
+
+        let counted = open_jobs(&zk, JobQueueOptions::default());
+        let mut attempts = [0; 3];
+        let run = jobs.run(wait_for_counts(&counted, [0; 4]), |job| {
+            attempts[job.attempt() as usize - 1] += 1;
+            ready(match job.attempt() {
+                3 => Ok(()),
+                _ => Err("e".repeat(error_bytes).into()),
+            })
+        });
+        run.await.unwrap();
+        assert_eq!(attempts, [count; 3]);
     }
 }
 

@@ -7,6 +7,7 @@ mod limits;
 mod meta;
 mod operator;
 mod producers;
+mod recreated;
 mod renewal;
 mod retries;
 mod undecodable;

@@ -152,3 +152,22 @@ async fn a_worker_warns_when_the_jobs_keep_changing_before_its_renewal() {
     let run = jobs.run(wait_for_warning("too fast to renew it"), |_| ready(Ok(())));
     run.await.unwrap();
 }
+
+#[tokio::test]
+async fn a_value_in_the_directory_or_a_foreign_child_prevents_the_renewal() {
+    use_test_runtime();
+    for path in [
+        "/jobs/ready",
+        "/jobs/ready/note",
+        "/jobs/ready/qn-0000000005",
+    ] {
+        let (_server, _dir, zk) =
+            start_with_ready_jobs(&[(1 << 30, r#"{"args":1}"#, SystemTime::now())]).await;
+        let before = zk.create_or_set(path, "a value").await.unwrap();
+        let jobs = open_jobs(&zk, JobQueueOptions::default());
+        let run = jobs.run(wait_for_warning("can renew"), |_| ready(Ok(())));
+        or_timeout(run).await.unwrap();
+        let after = zk.exists(path).await.unwrap().unwrap();
+        assert_eq!((after.czxid, after.mzxid), (before.czxid, before.mzxid));
+    }
+}

@@ -239,17 +239,13 @@ async fn a_job_that_nobody_can_decode_dies_after_a_day() {
     ])
     .await;
     let jobs = open_jobs(&zk, JobQueueOptions::default());
-    run_until(&jobs, [1, 0, 0, 2], |_| Ok(())).await;
-    let mut dead = jobs.list(JobState::Dead, 10).await.unwrap();
-    dead.sort_by_key(|record| record.args.clone());
-    let expected = [
-        ("\"text\"", "cannot decode"),
-        ("no JSON", "expected a JSON object"),
-    ];
-    for (record, (args, cause)) in dead.into_iter().zip(expected) {
-        assert_eq!((&*record.args, record.attempts), (args, 0));
-        assert!(record.last_error.unwrap().message.contains(cause));
-    }
+    run_until(&jobs, [2, 0, 0, 1], |_| Ok(())).await;
+    let dead = read_only_job(&jobs, JobState::Dead).await;
+    assert_eq!((&*dead.args, dead.attempts), ("\"text\"", 0));
+    assert!(dead.last_error.unwrap().message.contains("cannot decode"));
+    // A znode that is no job stays.
+    let foreign = zk.get("/jobs/ready/qn-0000000001").await.unwrap();
+    assert_eq!(foreign.data, "no JSON");
 }
 
 #[tokio::test]

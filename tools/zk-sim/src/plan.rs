@@ -649,6 +649,11 @@ impl WorkloadPlan {
 }
 
 impl FaultPlan {
+    pub(crate) fn has_kind(&self, kind: FaultKind) -> bool {
+        let mut weights = FaultKind::value_variants().iter().zip(&self.weights);
+        weights.any(|(&other, &weight)| other == kind && weight > 0)
+    }
+
     pub(crate) fn has_faults(&self) -> bool {
         self.weights.iter().any(|&weight| weight > 0)
     }

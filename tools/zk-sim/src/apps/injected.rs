@@ -9,7 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use zk_client::{Codec as _, Decoder as _, Json};
 use zk_proto::{
-    Create, CreateMode, EventType, MultiOp, MultiResult, Request, Response, WatcherEvent,
+    Create, CreateMode, EventType, MultiOp, MultiResult, Request, Response, Stat, WatcherEvent,
 };
 use zk_recipes::cron::{CronStatus, RunResult};
 
@@ -145,6 +145,13 @@ fn keeps_item(bug: Bug, path: &str) -> bool {
     }
 }
 
+/// A recipe that creates persistent claims also takes them for claims when it reads them.
+fn distort_claim(bug: Bug, path: &str, stat: &mut Stat) {
+    if bug == Bug::ClaimOutlivesSession && is_claim(path) {
+        stat.ephemeral_owner = 1;
+    }
+}
+
 fn is_claim(path: &str) -> bool {
     path.contains("-claims/") || path.contains("/taken/")
 }
@@ -166,7 +173,7 @@ pub(super) fn distort_reply(
                 Bug::PurgeDeletesRunningJob if path.ends_with("/running") => names.clear(),
                 Bug::WorkerIgnoresPause => names.retain(|name| name != "paused"),
                 Bug::DeadLettersMiscounted if path.ends_with("/dead") => {
-                    names.push("9999999999999-missing".into());
+                    names.push("9999999999999-0000000000000000".into());
                 }
                 _ => {}
             }
@@ -179,12 +186,14 @@ pub(super) fn distort_reply(
         {
             stat.num_children += 1;
         }
-        (Request::GetData { path, .. }, Response::Data(Some(data), _)) => {
+        (Request::GetData { path, .. }, Response::Data(Some(data), stat)) => {
+            distort_claim(bug, path, stat);
             distort_data(bug, app, path, data);
         }
         (Request::MultiRead(ops), Response::Multi(results)) => {
             for (op, result) in ops.iter().zip(results) {
-                if let MultiResult::GetData(Some(data), _) = result {
+                if let MultiResult::GetData(Some(data), stat) = result {
+                    distort_claim(bug, op.path(), stat);
                     distort_data(bug, app, op.path(), data);
                 }
             }

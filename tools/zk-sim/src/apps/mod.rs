@@ -285,9 +285,13 @@ impl AppProcess {
 
 /// The time of day of the applications when the simulation begins, since 1970.
 fn start_time_of_day(plan: &AppsPlan) -> Duration {
-    // A lease ends only when both clocks have passed its end, and a schedule follows a correction
-    // only if both clocks agree. So these need the servers' time.
-    if plan.has_clock_corrections || plan.workloads.contains(&RecipeWorkload::TimeLease) {
+    // A lease or a delay ends only when both clocks have passed its end, and a schedule follows a
+    // correction only if both clocks agree. So these need the servers' time.
+    let needs_both_clocks = |workload: &RecipeWorkload| {
+        use RecipeWorkload::{DelayQueueDeliveries, DelayQueueItems, TimeLease};
+        matches!(workload, TimeLease | DelayQueueItems | DelayQueueDeliveries)
+    };
+    if plan.has_clock_corrections || plan.workloads.iter().any(needs_both_clocks) {
         Duration::from_millis(true_wall_clock_ms(SimTime(0)).unsigned_abs())
     } else {
         START_SINCE_UNIX_EPOCH

@@ -12,6 +12,7 @@ use super::server_address;
 use super::sockets::AppSockets;
 use super::workloads::RecipeWorkload;
 use crate::context::SimContext;
+use crate::faults::FaultKind;
 use crate::random::Random;
 use crate::schedule::ClientIndex;
 
@@ -36,6 +37,7 @@ pub(super) struct AppSettings {
     think_time: Duration,
     workloads: Vec<RecipeWorkload>,
     simulation_seed: u64,
+    has_clock_jumps: bool,
 }
 
 impl AppSettings {
@@ -60,6 +62,7 @@ impl AppSettings {
             think_time: ctx.plan.apps.think_time,
             workloads: ctx.plan.apps.workloads.clone(),
             simulation_seed: ctx.plan.seed,
+            has_clock_jumps: ctx.plan.faults.has_kind(FaultKind::ClockJumps),
         }
     }
 }
@@ -95,6 +98,7 @@ pub(super) async fn run_app(mut settings: AppSettings) {
             journal: journal.clone(),
             random: Random::new(settings.random.next()),
             common_random: Random::new(settings.simulation_seed ^ (workload as u64) << 48),
+            has_clock_jumps: settings.has_clock_jumps,
             think_time: match workload {
                 RecipeWorkload::Basic => settings.think_time,
                 _ => settings.think_time.max(LONG_THINK_TIME_MIN),
@@ -116,6 +120,8 @@ pub(super) struct AppTask {
     pub(super) common_random: Random,
     /// The mean time between two uses of a recipe. It also determines how long something is held.
     pub(super) think_time: Duration,
+    /// Whether the clock of a server can jump in this simulation.
+    pub(super) has_clock_jumps: bool,
 }
 
 impl AppTask {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use zk_client::{Handle, Outcome};
 use zk_recipes::queue::{Delivery, DeliveryBatches, ItemBatches, QueueFormat, QueueOptions};
+use zk_recipes::simulation::time_of_day;
 use zk_recipes::{DelayQueue, Error, PriorityQueue, Queue, Result};
 
 use super::handlers::{ReturnReport, STARTS_MAX};
@@ -87,7 +88,13 @@ async fn produce_items(mut task: AppTask, queue: AnyQueue, consumer: ConsumerKin
         };
         report(ItemReport::Offered(consumer, delay));
         let session = task.zk.session();
-        let added = queue.put(rank, &item).await;
+        let added = match &queue {
+            // A delay that begins at a clock that has jumped ahead outlasts the simulation.
+            AnyQueue::Delay(queue) if task.has_clock_jumps => {
+                queue.put_at(time_of_day() + delay, item.as_str()).await
+            }
+            _ => queue.put(rank, &item).await,
+        };
         match &added {
             Ok(()) => report(ItemReport::Added),
             Err(Error::Client(error))
