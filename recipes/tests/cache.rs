@@ -370,9 +370,12 @@ async fn a_poll_reads_only_the_children_that_the_cache_lacks() {
     zk.ensure("/a/known/below").await.unwrap();
     let cache = TreeCache::new(zk, "/a");
     or_timeout(cache.ready()).await.unwrap();
-    let closed = [Acl::new(Perms::ADMIN, Id::anyone())];
-    zk.create("/a/new", "").acl(closed).await.unwrap();
-    zk.set_acl("/a/new", [Acl::open()]).await.unwrap();
+    // A login reveals the znode, which no event reports.
+    let owner = ProxiedClient::connect(&server).await;
+    owner.zk.add_auth("digest", "app:secret").await.unwrap();
+    let closed = [Acl::new(Perms::ALL, Id::new("auth", ""))];
+    owner.zk.create("/a/new", "").acl(closed).await.unwrap();
+    zk.add_auth("digest", "app:secret").await.unwrap();
     skip_time(Duration::from_secs(30));
     wait_for_condition(|| cache.current().len() == 4).await;
     let replies = client

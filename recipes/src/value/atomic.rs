@@ -48,7 +48,8 @@ use crate::support::stale_reads::read_after_sync;
 ///
 /// If another client deletes the znode and creates it again during a change, the change begins
 /// again with the new value. Apache's server compares only versions, so it accepts the write if the
-/// new znode has reached the same version. The change then fails with an unknown outcome.
+/// new znode has reached the same version. The change then fails with an unknown outcome, if its
+/// reply arrives.
 ///
 /// If the servers are restored from a backup, the value goes back to that of the backup. A counter
 /// then returns numbers that it has returned before.

@@ -9,7 +9,7 @@ use zk_proto::{
     SetWatches, WatcherType, Zxid,
 };
 
-use super::standalone::{StandaloneClient, StandaloneHarness};
+use super::standalone::{StandaloneClient, StandaloneHarness, connect_request};
 use super::{
     acl_entry, add_auth_request, add_watch_request, check_op, check_watches_request,
     create_ephemeral_request, create_op, create_request, create_with_acl_request,
@@ -249,6 +249,40 @@ fn no_watch_shows_whether_an_unreadable_znode_changed() {
             harness.call_ok(&spy, remove_watches_request("/s", kind));
         }
     }
+}
+
+#[test]
+fn a_gap_shows_only_that_an_acl_has_hidden_or_revealed_a_znode() {
+    let (mut harness, apache, writer) = StandaloneHarness::with_two_clients();
+    let [ours, one_shot, beside] = [(); 3].map(|()| {
+        let mut request = connect_request(10_000);
+        request.read_only = Some(false);
+        request.has_extensions = true;
+        harness.connect_from("127.0.0.1", request)
+    });
+    harness.call_ok(&writer, add_auth_request("u:p"));
+    harness.create_all(&writer, &["/p", "/p/c"]);
+    for client in [&apache, &ours] {
+        harness.call_ok(client, recursive_watch_request("/p"));
+        harness.call_ok(client, persistent_watch_request("/p/c"));
+    }
+    harness.call_ok(&one_shot, get_data_request("/p/c", true));
+    harness.call_ok(&beside, persistent_watch_request("/p"));
+
+    // Whether all clients may read after the change, and whether that differs from before.
+    for (is_open, has_gap) in [(true, false), (false, true), (false, false), (true, true)] {
+        let mut acl = vec![acl_entry(Perms::ALL, "auth", "")];
+        acl.extend(is_open.then(|| acl_entry(Perms::READ, "world", "anyone")));
+        let events = harness.events_of_write(&writer, set_acl_request("/p/c", acl));
+        let zxid = harness.server.last_zxid().0;
+        let gap = alloc::format!("None /p/c z{zxid} to [{}]", ours.conn.0);
+        assert_eq!(events, Vec::from_iter(has_gap.then_some(gap)));
+        if !is_open {
+            harness.assert_events(&writer, set_data_request("/p/c", "secret"), &[]);
+        }
+    }
+    let events = harness.events_of_write(&writer, set_data_request("/p/c", "x"));
+    assert_eq!(events.len(), 3, "the one-shot watch has stayed: {events:?}");
 }
 
 #[test]
