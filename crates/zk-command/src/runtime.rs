@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use crate::error::{CliError, Result};
 use crate::signals::wait_for_ctrl_c;
 
-/// Runs on a runtime of one thread.
+/// Runs on a runtime of one thread, which printing can block. Sessions do not depend on it.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

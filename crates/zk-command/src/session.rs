@@ -1,11 +1,15 @@
 //! The session of the commands, and the watches that they set.
 
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, Stream, StreamExt};
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::unconstrained;
 use zk_client::{Client, ClientBuilder, SessionEnd, State, WatchEnd, WatchItem};
 use zk_proto::WatcherType;
 
@@ -25,7 +29,8 @@ pub(crate) const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// The highest number of events that can wait to be printed.
 pub(crate) const QUEUED_EVENTS_MAX: usize = 1024;
 
-/// A client that was created from the options.
+/// A client that was created from the options. Its session runs on the library's threads, so it
+/// survives a verb that waits for the reader of its output.
 #[derive(Debug)]
 pub(crate) struct CliSession {
     /// The whole tree, including `/zookeeper`.
@@ -44,6 +49,42 @@ struct ActiveWatch {
     path: String,
     kind: WatcherType,
     stop: oneshot::Sender<Infallible>,
+    source: WatchSource,
+}
+
+/// The events of a watch. The session's thread does not wait for the task that forwards them, so a
+/// removal cannot leave it to that task to drop the watch.
+#[derive(Clone)]
+struct WatchSource(Arc<Mutex<BoxStream<'static, WatchItem>>>);
+
+impl WatchSource {
+    fn lock(&self) -> MutexGuard<'_, BoxStream<'static, WatchItem>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn next(&self) -> Option<WatchItem> {
+        poll_fn(|context| self.lock().poll_next_unpin(context)).await
+    }
+
+    /// Drops the watch, and keeps the events that have arrived. Returns whether it was still set.
+    fn remove_watch(&self) -> bool {
+        let mut arrived = Vec::new();
+        let was_set = loop {
+            match unconstrained(self.next()).now_or_never() {
+                Some(Some(item)) => arrived.push(item),
+                Some(None) => break false,
+                None => break true,
+            }
+        };
+        *self.lock() = stream::iter(arrived).boxed();
+        was_set
+    }
+}
+
+impl std::fmt::Debug for WatchSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("WatchSource")
+    }
 }
 
 impl CliSession {
@@ -60,8 +101,6 @@ impl CliSession {
         if let Some(acl) = &options.default_acl {
             builder = builder.default_acl(acl.0.clone());
         }
-        // On one thread, the tasks that print events run in the order of the session's packets.
-        builder = builder.runtime(tokio::runtime::Handle::current());
         for (scheme, auth) in options.logins()? {
             builder = builder.auth(scheme, auth);
         }
@@ -165,13 +204,15 @@ impl CliSession {
         &mut self,
         path: &str,
         kind: WatcherType,
-        mut watch: impl Stream<Item = WatchItem> + Send + Unpin + 'static,
+        watch: impl Stream<Item = WatchItem> + Send + Unpin + 'static,
     ) {
         if self.watches.len() == self.watches.capacity() {
             self.watches.retain(|watched| !watched.stop.is_closed());
         }
         let events = self.events.clone();
         let (stop, mut stopped) = oneshot::channel();
+        let source = WatchSource(Arc::new(Mutex::new(watch.fuse().boxed())));
+        let watch = source.clone();
         tokio::spawn(async move {
             loop {
                 let item = tokio::select! {
@@ -194,7 +235,12 @@ impl CliSession {
             }
         });
         let path = path.to_owned();
-        self.watches.push(ActiveWatch { path, kind, stop });
+        self.watches.push(ActiveWatch {
+            path,
+            kind,
+            stop,
+            source,
+        });
     }
 
     /// Removes the watches of a path and returns their number.
@@ -203,7 +249,8 @@ impl CliSession {
             watched.path == path && (kind == WatcherType::Any || watched.kind == kind)
         };
         let removed = self.watches.extract_if(.., |watched| matches(watched));
-        removed.filter(|watched| !watched.stop.is_closed()).count()
+        let were_set = removed.map(|watched| watched.source.remove_watch());
+        were_set.filter(|&was_set| was_set).count()
     }
 
     /// Drops the sender of the event channel, so that the channel ends with the last watch.

@@ -1,4 +1,7 @@
 //! Prints answers: as text in the format of zkCli, or as one JSON document per line.
+//!
+//! A slow reader blocks the thread of the verb, which so uses no further memory. The session runs
+//! on the client's own threads, and their log goes through a [queue](stderr).
 
 mod answers;
 mod data;

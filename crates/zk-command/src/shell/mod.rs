@@ -84,6 +84,11 @@ pub(crate) async fn run(options: &GlobalOptions, only_last_line_counts: bool) ->
     }
     'lines: loop {
         editor.prompt(shell.prompt());
+        // The events of a line come before the next line, even if that is ready at once.
+        tokio::task::yield_now().await;
+        while let Ok(event) = watched.try_recv() {
+            shell.print_event(&mut editor, event)?;
+        }
         let typed = loop {
             tokio::select! {
                 typed = editor.read_line() => break typed,

@@ -4,11 +4,12 @@ use std::io::Write;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 
+use futures::future::join_all;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
-use zk_testkit::TestServer;
+use zk_testkit::{OpCode, TestServer};
 
 use super::with_lock::terminate;
-use super::{with_hang_timeout, zk_command};
+use super::{wait_for_output, with_hang_timeout, zk_command};
 
 /// Returns a stream on which each write blocks, and its other end. That begins with empty lines.
 pub(super) fn full_socket() -> (OwnedFd, Lines<BufReader<tokio::net::UnixStream>>) {
@@ -19,6 +20,38 @@ pub(super) fn full_socket() -> (OwnedFd, Lines<BufReader<tokio::net::UnixStream>
     reader.set_nonblocking(true).unwrap();
     let reader = tokio::net::UnixStream::from_std(reader).unwrap();
     (writer.into(), BufReader::new(reader).lines())
+}
+
+/// An idle session sends three pings per session timeout.
+#[tokio::test]
+async fn a_walk_survives_a_reader_that_pauses_for_longer_than_the_timeout() {
+    let server = TestServer::start().await.unwrap();
+    let client = server.client().await.unwrap();
+    let paths = ["/top", "/top/a", "/top/a/x", "/top/a/x/y", "/top/b"];
+    for path in paths {
+        client.create(path, "").await.unwrap();
+    }
+    let check = async |verb: &[&str]| {
+        let proxy = server.proxy().await.unwrap();
+        let options = ["--server", &proxy.connect_string(), "--timeout=6s"];
+        let args = [&options, verb, &["/top"]].concat();
+        let (stdout, mut lines) = full_socket();
+        let zk = zk_command(&server, &args).stdout(stdout).spawn().unwrap();
+        let read_after_pause = async {
+            for _ in 0..4 {
+                proxy.wait_for_request(OpCode::PING).await;
+            }
+            let mut count = 0;
+            while let Some(line) = lines.next_line().await.unwrap() {
+                count += usize::from(!line.is_empty());
+            }
+            count
+        };
+        let succeed = async { assert_eq!(wait_for_output(zk).await.text(), "") };
+        let (count, ()) = tokio::join!(with_hang_timeout(read_after_pause), succeed);
+        assert_eq!(count, paths.len(), "{verb:?}");
+    };
+    join_all([&["ls", "-R"][..], &["tree"], &["dump"]].map(check)).await;
 }
 
 /// The recipe logs each failed attempt.
