@@ -111,8 +111,15 @@ impl<T, C> ConfigStore<T, C> {
             return Err(self.foreign_value_error());
         }
         let write = self.begin_txn(data, &base.value, base.staged.as_ref(), base.fallback);
+        let value = base.value;
         let with_revision = self.try_commit_with_revision(write.clone(), data, base);
         let is_published = match with_revision.await {
+            Err(error)
+                if error.kind() == Some(&ErrorKind::NoAuth)
+                    && self.zk.allow_data(&self.path, &value).await? =>
+            {
+                false
+            }
             Err(error) if is_history_unusable(&error) => {
                 self.try_commit_without_revision(&write, &error).await?
             }

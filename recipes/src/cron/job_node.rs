@@ -55,6 +55,8 @@ impl JobNode {
                     // The election is below the job's znode, so if that znode is gone, the
                     // leadership is too.
                     let old = old.ok_or_else(|| leader.rejected_write_loss())?;
+                    // A lock that has used the path before can have left its container.
+                    zk.allow_data(path, &old.stat).await?;
                     (old.data, old.stat.version)
                 }
             };

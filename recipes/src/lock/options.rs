@@ -83,8 +83,8 @@ impl LockOptions {
     }
 
     /// Sets how the client creates the directory and all its missing parents. Default: the lock's
-    /// own directory is a container, and its parents are persistent. With [`Layout::Kazoo`], all
-    /// are persistent.
+    /// own directory is a container that refuses data, and its parents are persistent. With
+    /// [`Layout::Kazoo`], all are persistent.
     pub fn parents(mut self, parents: Parents) -> Self {
         self.parents = Some(parents);
         self
@@ -92,7 +92,8 @@ impl LockOptions {
 
     /// Sets the ACL of this client's znodes, and of the directories that it creates. All clients of
     /// the lock need permission to read, create and delete. Default: the ACL that you have chosen
-    /// for the client, or else a copy of the directory's ACL.
+    /// for the client, or else a copy of the directory's ACL. A container gets this ACL without
+    /// WRITE for the clients of the lock; see [`parents`](Self::parents).
     pub fn acl(mut self, acl: impl Into<Vec<Acl>>) -> Self {
         self.acl = Some(acl.into());
         self

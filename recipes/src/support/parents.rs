@@ -1,7 +1,8 @@
 //! How a recipe creates its missing directories.
 //!
 //! The servers delete an empty container with its data and its ACL. So by default, only the
-//! directories that belong to the recipe alone are containers, and never those above them.
+//! directories that belong to the recipe alone are containers, and never those above them. Their
+//! ACL lacks WRITE, so that nobody stores data there.
 
 use zk_client::Parents;
 use zk_client::ops::Create;

@@ -6,7 +6,7 @@ use tokio::runtime;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use zk_proto::path::parent_of;
-use zk_proto::{Acl, Zxid};
+use zk_proto::{Acl, Stat, Zxid};
 
 use super::{Handle, SessionRef};
 use crate::driver::clock::SessionClock;
@@ -19,7 +19,7 @@ use crate::ops::owned::OwnedNode;
 use crate::ops::retry::{Retry, RetryPolicy};
 use crate::ops::stat_condition::StatCondition;
 use crate::ops::write_turns::{self, WriteTurn};
-use crate::ops::{TxnOp, admin, commit_once, marker, tree, txn};
+use crate::ops::{TxnOp, admin, commit_once, container_acl, marker, tree, txn};
 
 /// The settings that a recipe gives its handle. The handles of an application have the defaults.
 #[derive(Clone, Default)]
@@ -121,6 +121,16 @@ impl Handle {
     #[must_use]
     pub fn max_request_bytes(&self) -> usize {
         self.shared_state().max_request_bytes
+    }
+
+    /// Prepares the container of a lock or a group for a value: it gets a permanent child, and its
+    /// administrators get WRITE. `seen` is the Stat from before a write that the ACL has refused,
+    /// or would refuse. Returns whether the write is worth another attempt.
+    ///
+    /// A znode stays as it is if somebody has set its ACL, or if the server shows that it is no
+    /// container.
+    pub async fn allow_data(&self, path: &str, seen: &Stat) -> Result<bool> {
+        container_acl::allow_data(self, path, seen).await
     }
 
     /// Reads the leader's clock, in ms since 1970. This costs one write, to an idempotency key.

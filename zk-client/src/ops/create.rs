@@ -350,7 +350,7 @@ impl Create {
     }
 
     /// Creates the innermost `levels` of missing parents as containers, and those above them as
-    /// persistent znodes.
+    /// persistent znodes. The containers refuse data, because their ACL lacks WRITE.
     pub fn innermost_containers(mut self, levels: usize) -> Self {
         self.parents = match levels {
             0 => Parents::Persistent,

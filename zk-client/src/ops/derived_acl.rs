@@ -191,9 +191,11 @@ pub(crate) async fn with_derived_acl(zk: &Handle) -> Result<Handle> {
     Ok(zk.with_acl(copy.into_private_acl()))
 }
 
-/// Whether everybody has all permissions that a recipe can need.
+/// Whether everybody has all permissions that a recipe can need, or the ACL is that of an open
+/// [container](super::container_acl).
 pub(super) fn is_open(acl: &[Acl]) -> bool {
-    public_perms(acl).contains(USER_PERMS)
+    let perms = public_perms(acl);
+    perms.contains(USER_PERMS) || perms == Perms::ALL.difference(Perms::WRITE)
 }
 
 /// `source` is an absolute path.

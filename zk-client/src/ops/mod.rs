@@ -6,6 +6,7 @@ pub(crate) mod acl_copy;
 pub(crate) mod admin;
 pub(crate) mod batch_read;
 pub(crate) mod commit_once;
+pub(crate) mod container_acl;
 mod create;
 mod create_loop;
 pub(crate) mod derived_acl;

@@ -5,6 +5,7 @@ use std::sync::{MutexGuard, PoisonError};
 use zk_proto::path::parent_of;
 use zk_proto::{OpCode, Stat};
 
+use super::container_acl::withhold_write;
 use super::create::{Create, Created, Parents};
 use super::directory_forecast::DirectoryForecast;
 use super::pending::Pending;
@@ -53,7 +54,7 @@ impl EarlyDirectory {
         let mut directory = zk.with_recovery(true).create(&path, "");
         directory.timeout = create.timeout;
         if create.parents == Parents::Container {
-            directory = directory.container();
+            directory = as_container(directory, create);
         }
         let reply = directory.submit();
         Some(Self { path, reply })
@@ -65,6 +66,15 @@ impl EarlyDirectory {
             forecast(create).correct(&self.path, false);
         }
     }
+}
+
+/// Makes a parent of `create` a container. Those that an application asks for keep their ACL.
+fn as_container(parent: Create, create: &Create) -> Create {
+    if create.container_levels == usize::MAX {
+        return parent.container();
+    }
+    let acl = withhold_write(parent.handle.acl());
+    parent.acl(acl).container()
 }
 
 /// The absolute path of the parent, if `create` is that of a contender and may create that parent.
@@ -115,7 +125,7 @@ async fn create_ancestors(create: &Create) -> Result<()> {
             parent = parent.acl(zk.marker_directory_acl(ancestor).await?);
         }
         if create.parents == Parents::Container && index >= persistent_count {
-            parent = parent.container();
+            parent = as_container(parent, create);
         }
         replies.push((ancestor, parent.into_future()));
     }

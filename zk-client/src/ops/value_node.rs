@@ -329,6 +329,7 @@ async fn keep_node(zk: &Handle, path: &str, node: &Node) -> Result<bool> {
     if !is_new {
         return Ok(true);
     }
+    zk.allow_data(path, &node.stat).await?;
     let stat = zk.exists(path).await?;
     Ok(stat.is_some_and(|stat| stat.czxid == node.stat.czxid))
 }

@@ -1,0 +1,62 @@
+//! The ACL of a container that a recipe creates for its clients' znodes.
+//!
+//! The servers delete an empty container with its data, and a Stat does not show that a znode is
+//! one. So the users of the recipe lack WRITE there, and each server refuses their writes. A copy
+//! of the ACL gives them WRITE again: see [`super::leaf_acl`] and [`super::derived_acl`].
+
+use zk_proto::path::join;
+use zk_proto::{Acl, EphemeralOwner, Perms, Stat};
+
+use super::derived_acl::AclRule;
+use super::value_node::KEEP_NODE;
+use crate::{ErrorKind, Handle, Result, RetryPolicy};
+
+/// Returns the ACL without WRITE for the identities that may create children.
+pub(super) fn withhold_write(acl: &[Acl]) -> Vec<Acl> {
+    let mut acl = acl.to_vec();
+    for entry in &mut acl {
+        if entry.perms.contains(Perms::CREATE) {
+            entry.perms.remove(Perms::WRITE);
+        }
+    }
+    acl
+}
+
+/// See [`Handle::allow_data`].
+pub(crate) async fn allow_data(zk: &Handle, path: &str, seen: &Stat) -> Result<bool> {
+    let is_unwritten_parent = seen.version == 0 && seen.data_length == 0 && seen.cversion != 0;
+    if !is_unwritten_parent || seen.aversion != 0 {
+        return Ok(false);
+    }
+    match restore_write(&zk.with_retry(RetryPolicy::until_answered()), path).await {
+        // Another client was faster, or the servers have deleted the container.
+        Err(error) if matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NoNode) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::NoAuth => Ok(false),
+        restored => restored,
+    }
+}
+
+/// Undoes [`withhold_write`] for the administrators, which could give themselves WRITE anyway.
+async fn restore_write(zk: &Handle, path: &str) -> Result<bool> {
+    let (acl, stat) = zk.get_acl(path).await?;
+    if stat.aversion != 0 {
+        return Ok(true);
+    }
+    let mut restored = acl.clone();
+    for entry in &mut restored {
+        if entry.perms.contains(Perms::CREATE | Perms::ADMIN) {
+            entry.perms.insert(Perms::WRITE);
+        }
+    }
+    if restored == acl || withhold_write(&acl) != acl {
+        return Ok(false);
+    }
+    let (_, owner) = zk.child_pages(path).names_and_owner().await?;
+    if !matches!(owner, None | Some(EphemeralOwner::Container)) {
+        return Ok(false);
+    }
+    let private = zk.for_recipe(path, AclRule::Private);
+    private.ensure(join(path, KEEP_NODE)).await?;
+    zk.set_acl(path, restored).version(0).await?;
+    Ok(true)
+}
