@@ -4,7 +4,6 @@
 pub use crate::config::report::read_config_reports;
 pub use crate::job_queue::actions::{JobAction, JobProgress, change_all_jobs, change_listed_jobs};
 pub use crate::job_queue::actions_by_id::{JobOutcome, JobOutcomes, change_jobs_by_id};
-pub use crate::job_queue::document::is_job_document;
 pub use crate::job_queue::inspection::estimate_job_stats;
 pub use crate::job_queue::record::parse_job_record;
 pub use crate::layout::config::{
@@ -12,8 +11,12 @@ pub use crate::layout::config::{
     is_config_report_node, is_config_revision, is_staged_value, parse_revision_name,
 };
 pub use crate::layout::{
-    Access, CRON_ELECTION, Contender, ContenderQueue, Family, ItemKey, JOB_QUEUE_PAUSE,
-    JobDirectory, LockKind, LockRecipe, Position, REVOKE_REQUEST, Rank, SemaphoreDirectories,
-    format_instance, is_job_pause, is_kazoo_lease_name, is_lease_name, is_reserved_name,
-    is_service_instance, parse_job_time,
+    Access, CLAIMS_SUFFIX, CRON_ELECTION, ChildList, ChildLister, Contender, ContenderQueue,
+    Family, INNER_CLAIMS, ItemKey, JOB_QUEUE_PAUSE, JobDirectory, KAZOO_CLAIMS, KAZOO_ITEMS,
+    LAYOUTS, ListedZnode, LockKind, LockRecipe, NameFilter, PARTITIONER_LOCKS, PARTITIONER_MEMBERS,
+    POOL_MEMBERS, POOL_TASKS, Position, QUEUE_FORMATS, REVOKE_REQUEST, ROUND_FLAG, Rank,
+    RecipeKind, RecipeLayout, SemaphoreDirectories, StoredLease, format_instance,
+    is_contender_name, is_job_pause, is_kazoo_lease_name, is_member_name, is_reserved_name,
+    is_service_instance, list_or_empty, or_empty, parse_job_time, parse_lease_number,
+    parse_member_count, read_if_allowed, read_lease_records,
 };

@@ -339,6 +339,9 @@ pub enum LossReason {
     /// Another client has deleted the znode.
     #[error("the znode was deleted")]
     Removed,
+    /// Another client with the same id has renewed the [`TimeLease`](crate::TimeLease).
+    #[error("another client with the same id has taken it over")]
+    TakenOver,
     /// The duration of a [`TimeLease`](crate::TimeLease), or the timeout of the work on an item, is
     /// over.
     #[error("its time is over")]

@@ -173,9 +173,11 @@
 //! Names that begin with `.zk-` belong to the library. The recipes skip them, and so should a
 //! program that lists children itself.
 //!
-//! Give each recipe a path of its own. As in Curator, any child of its path counts as a member of a
-//! [`DoubleBarrier`] or as a permit of a [`Semaphore`]. And a [`Barrier`] counts as set if another
-//! recipe below it has created its path.
+//! Give each recipe a path of its own. A recipe never deletes, overwrites or delivers a znode whose
+//! name, kind or data does not fit its layout. If it needs that znode, it fails with
+//! [`Error::ForeignZnode`]. A lock, a semaphore, a time lease and a scheduled job fail with
+//! [`Error::OtherRecipe`] while another one of them holds their path. A [`Barrier`] counts as set
+//! if another recipe below it has created its path.
 //!
 //! # Permissions
 //!
@@ -216,7 +218,8 @@
 //!
 //! The znodes below a protected path are no more open than that path. A znode is *open* if
 //! everybody has `cdrw` on it. The recipe's own path and its parents inherit nothing: if they are
-//! missing, they get the ACL of the handle, as with a plain create.
+//! missing, they get the ACL of the handle, as with a plain create. A container lacks `w` for the
+//! users with `c`, because the servers would delete its data.
 //!
 //! You have *chosen* an ACL if you have called `default_acl`, `with_acl` or [`LockOptions::acl`],
 //! even with an open one.

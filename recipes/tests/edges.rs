@@ -32,7 +32,8 @@ async fn try_acquire_does_not_wait_behind_a_client_that_needs_several_permits() 
 async fn try_acquire_leaves_a_permit_for_a_paused_client_and_takes_the_others() {
     let (_server, zk) = start_with_client().await;
     zk.ensure("/s/locks").await.unwrap();
-    zk.create("/s/locks/lock-", "").sequential().await.unwrap();
+    let paused = zk.create("/s/locks/lock-", "").ephemeral();
+    paused.sequential().await.unwrap();
     let semaphore = Semaphore::new(&zk, "/s", 4);
     let permits = or_timeout(try_join_all((0..10).map(|_| semaphore.try_acquire()))).await;
     assert_eq!(permits.unwrap().iter().flatten().count(), 3);
@@ -79,8 +80,8 @@ async fn a_container_with_a_counter_or_a_barrier_never_becomes_empty() {
         .unwrap();
     IdAllocator::new(&zk, "/ids").next().await.unwrap();
     let barrier = Barrier::new(&zk, "/barrier");
-    barrier.set().await.unwrap();
     guard.release().await.unwrap();
+    barrier.set().await.unwrap();
     for path in ["/ids", "/barrier"] {
         assert_eq!(zk.children(path).await.unwrap().names, [".zk-keep"]);
     }

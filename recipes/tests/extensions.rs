@@ -120,7 +120,11 @@ async fn count_hand_over_bytes<G>(
 /// Creates sequential children of `/locks`, each in a transaction of its own.
 async fn create_contenders(zk: &Client, label: &str, count: usize) {
     zk.ensure("/locks").await.unwrap();
-    let create = |_| zk.create(format!("/locks/{label}"), "").sequential();
+    let create = |_| {
+        zk.create(format!("/locks/{label}"), "")
+            .ephemeral()
+            .sequential()
+    };
     let creates = (0..count).map(create).map(IntoFuture::into_future);
     try_join_all(creates).await.unwrap();
 }

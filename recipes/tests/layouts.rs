@@ -56,6 +56,7 @@ async fn a_semaphore_fails_beside_each_kind_of_client_with_kazoos_layout() {
         |path, layout| Semaphore::with_options(&zk, path, 2, LockOptions::default().layout(layout));
     let lease = zk.create(format!("/holder/{UUID}"), "").ephemeral();
     lease.parents(Parents::Persistent).await.unwrap();
+    zk.ensure("/holder-__lock__").await.unwrap();
     create_kazoo_contender(&zk, "/waiter-__lock__").await;
     let _permit = with_layout("/ours", Layout::Kazoo).acquire().await.unwrap();
 

@@ -73,7 +73,7 @@ async fn a_change_that_nobody_polls_loses_its_turn() {
 
 /// Adds contenders whose clients never proceed.
 async fn add_contenders(zk: &Client, prefix: &str, count: u32) {
-    let create = zk.create(prefix, "").sequential();
+    let create = zk.create(prefix, "").ephemeral().sequential();
     let txn = (0..count).fold(zk.txn(), |txn, _| txn.op(create.clone()));
     txn.await.unwrap();
 }

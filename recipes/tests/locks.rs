@@ -294,12 +294,15 @@ async fn clients_follow_a_limit_that_changes() {
     a.zk.create("/limit", 1_i32.to_be_bytes().to_vec())
         .await
         .unwrap();
-    a.zk.create(LOCK_DIR, "1").await.unwrap();
+    a.zk.create(LOCK_DIR, "").await.unwrap();
     let shared = Limit::Shared("/limit".to_owned());
     for (limit, path, two) in [
         (shared, "/limit", 2_i32.to_be_bytes().to_vec()),
         (Limit::Stored, LOCK_DIR, b"2".to_vec()),
     ] {
+        if limit == Limit::Stored {
+            a.zk.set(LOCK_DIR, "1").await.unwrap();
+        }
         let semaphore = Semaphore::new(&a.zk, LOCK_DIR, limit);
         let first = or_timeout(semaphore.acquire()).await.unwrap();
         assert!(or_timeout(semaphore.try_acquire()).await.unwrap().is_none());
@@ -431,7 +434,7 @@ async fn a_client_counts_the_permits_while_it_checks_its_turn() {
         client.wait_for_replies().await;
         let replies = client.proxy.pause_frames(zk_testkit::Direction::ToClient);
         let counts = client.proxy.wait_for_frame(|frame| {
-            frame.is_request(OpCode::EXISTS) && format!("{frame:?}").contains("leases")
+            frame.is_request(OpCode::PAGE) && format!("{frame:?}").contains("leases")
         });
         tokio::select! {
             _ = &mut acquire => panic!("a permit without a reply"),

@@ -44,6 +44,7 @@ mod recreated_znodes;
 mod retry;
 mod rights;
 mod round_trips;
+mod shared_paths;
 mod stored_data;
 mod stored_formats;
 mod stored_text;

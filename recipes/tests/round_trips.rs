@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
-use zk_client::{Client, ClientBuilder};
+use zk_client::{Client, ClientBuilder, Txn};
 use zk_recipes::__private::estimate_job_stats;
 use zk_recipes::job_queue::JobState;
 use zk_recipes::tasks::Decision;
@@ -140,8 +140,9 @@ async fn the_tasks_of_a_pool_and_the_instances_of_a_service_are_read_together() 
     let task = serde_json::to_string(&zk_recipes::tasks::Task::new("x")).unwrap();
     create_all(&zk, "/pool/tasks", numbers(100), &task).await;
     create_all(&zk, "/pool/workers", numbers(100), "").await;
-    let workers = numbers(100).map(|task| format!("{task}/latch-0000000000"));
-    create_all(&zk, "/pool/workers", workers, "host").await;
+    let workers = numbers(100).map(|task| format!("/pool/workers/{task}/latch-0000000000"));
+    let workers = workers.map(|path| zk.create(path, "host").ephemeral());
+    workers.fold(zk.txn(), Txn::op).await.unwrap();
     let (statuses, rounds) = count_rounds(&client, pool.status()).await;
     let workers = statuses.unwrap().into_iter().filter_map(|task| task.worker);
     assert_eq!((workers.count(), rounds), (100, 3));
@@ -197,7 +198,8 @@ async fn a_round_begins_if_its_last_member_fails_after_its_arrival() {
             assert!(futures::poll!(&mut enter).is_pending());
             client.wait_for_replies().await;
         }
-        client.zk.ensure(format!("{path}/failed")).await.unwrap();
+        let failed = format!("{path}/0d31d2f43f434d0b8f071e5b41a1d0a7");
+        client.zk.create(failed, "").ephemeral().await.unwrap();
         let entered = loop {
             if let Some(entered) = run_until_blocked(&client.zk, &mut enter).await {
                 break entered;

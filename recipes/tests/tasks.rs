@@ -551,10 +551,10 @@ async fn a_time_lease_belongs_to_one_client_until_its_end() {
     let long = first.try_acquire().await.unwrap().unwrap();
     assert!(second.try_acquire().await.unwrap().is_none());
     // The first guard is still valid, so a shorter renewal must not free the lease earlier.
-    let record = zk.get(long.path()).await.unwrap().data;
+    let record = read_kazoo_fields(&zk, long.path()).await;
     let short = lease_for(&zk, "host-1", HOUR / 6);
     let short = short.try_acquire().await.unwrap().unwrap();
-    assert_eq!(zk.get(long.path()).await.unwrap().data, record);
+    assert_eq!(read_kazoo_fields(&zk, long.path()).await, record);
     skip_time(HOUR / 6);
     assert_eq!(or_timeout(short.lost()).await.reason, LossReason::TimedOut);
     assert!(long.is_held() && second.try_acquire().await.unwrap().is_none());
@@ -969,6 +969,14 @@ async fn a_dropped_proposal_returns_after_a_growing_pause() {
         .unwrap();
 }
 
+/// Reads the record of a lease, without the field that names its last write.
+async fn read_kazoo_fields(zk: &Client, path: &str) -> serde_json::Value {
+    let data = zk.get(path).await.unwrap().data;
+    let mut record: serde_json::Value = serde_json::from_slice(&data).unwrap();
+    record.as_object_mut().unwrap().remove("zk_write");
+    record
+}
+
 #[tokio::test]
 async fn a_time_lease_waits_for_no_lock_and_spares_the_record_of_another_client() {
     let (_server, zk) = start_with_client().await;
@@ -982,17 +990,12 @@ async fn a_time_lease_waits_for_no_lock_and_spares_the_record_of_another_client(
     assert_eq!(or_timeout(first.lost()).await.reason, LossReason::Removed);
     first.release().await.unwrap();
 
-    let options = LockOptions::default().layout(Layout::Kazoo);
-    let _stalled = zk_recipes::Mutex::with_options(&zk, "/l", options)
-        .lock()
-        .await
-        .unwrap();
+    let stalled = zk.create("/l/0d31d2f43f434d0b8f071e5b41a1d0a7__lock__", "");
+    stalled.ephemeral().sequential().await.unwrap();
     let renewed = or_timeout(lease(&zk, "b").try_acquire()).await.unwrap();
     renewed.unwrap().release().await.unwrap();
-    assert_eq!(
-        zk.get("/l/lease_holder").await.unwrap().data,
-        record.replace("9999", "1970")
-    );
+    let released: serde_json::Value = serde_json::from_str(&record.replace("9999", "1970")).unwrap();
+    assert_eq!(read_kazoo_fields(&zk, "/l/lease_holder").await, released);
     assert!(
         or_timeout(lease(&zk, "a").try_acquire())
             .await

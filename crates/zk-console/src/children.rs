@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use zk_client::Result;
-use zk_inspect::{ChildList, NameFilter, ReadLimits, TreeReader};
+use zk_inspect::{ChildList, ChildLister, NameFilter, ReadLimits, TreeReader};
 
 use crate::browser_sessions::UserHandle;
 
@@ -19,6 +19,8 @@ const NAME_OVERHEAD_BYTES: usize = 48;
 const READ_LIMITS: ReadLimits = ReadLimits {
     shown_max: 50,
     in_flight_max: 4,
+    // Each costs a request, and a directory can have a million leaves.
+    barrier_candidates_max: 100,
 };
 
 /// All children of a znode, from [`HostServer::list_subtrees`](crate::HostServer::list_subtrees).
@@ -94,7 +96,7 @@ impl UserHandle {
     }
 }
 
-impl TreeReader for UserHandle {
+impl ChildLister for UserHandle {
     fn list_children<'a>(
         &'a self,
         path: &'a str,
@@ -103,7 +105,9 @@ impl TreeReader for UserHandle {
     ) -> BoxFuture<'a, Result<ChildList>> {
         self.list(path, names_max, matches).boxed()
     }
+}
 
+impl TreeReader for UserHandle {
     fn limits(&self) -> ReadLimits {
         READ_LIMITS
     }

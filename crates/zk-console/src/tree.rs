@@ -9,6 +9,7 @@ use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use zk_client::{ErrorKind, Stat};
+use zk_inspect::ItemCount;
 use zk_proto::EphemeralOwner;
 use zk_proto::path::{join, split};
 
@@ -164,7 +165,9 @@ pub(crate) async fn search(
     {
         seen += list.total;
         if !list.names.is_empty() {
-            found.push(json!({ "path": path, "names": list.names, "count": list.count().seen }));
+            found.push(
+                json!({ "path": path, "names": list.names, "count": ItemCount::of(&list).seen }),
+            );
         }
     }
     Ok(Json(

@@ -6,6 +6,8 @@ use std::ops::Add;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
+use crate::ChildList;
+
 /// A number of items, some of which the user may not see. The default is unknown.
 ///
 /// | Case | JSON |
@@ -22,6 +24,15 @@ pub struct ItemCount {
 }
 
 impl ItemCount {
+    /// The number of matching names in a list.
+    #[must_use]
+    pub const fn of(list: &ChildList) -> Self {
+        Self {
+            seen: list.names.len() + list.omitted,
+            is_complete: !list.is_hidden,
+        }
+    }
+
     /// Removes an item that the user may not see.
     pub const fn hide_item(&mut self) {
         self.seen -= 1;

@@ -5,18 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 use zk_client::__private::pipeline;
-use zk_client::{Error, ErrorKind, Result};
+use zk_client::{Error, Result};
 use zk_proto::Zxid;
 use zk_proto::path::join;
 use zk_recipes::__private::{
-    CRON_ELECTION, Contender, ContenderQueue, LockRecipe, SemaphoreDirectories,
-    is_kazoo_lease_name, is_lease_name,
+    CRON_ELECTION, Contender, ContenderQueue, ListedZnode, LockRecipe, RecipeKind,
+    SemaphoreDirectories, is_contender_name, is_kazoo_lease_name,
 };
 use zk_recipes::Layout;
 
 use crate::nodes::read_nodes;
 use crate::reader::list_directory;
-use crate::{ChildList, RecipeNode, TreeReader};
+use crate::{RecipeNode, TreeReader};
 
 /// The holders and the waiters. Both lists are in order, and the reader limits their lengths.
 #[derive(Debug, Serialize)]
@@ -50,31 +50,47 @@ pub struct HoldersAndWaiters {
 /// # Errors
 /// The error of a listing or a read.
 pub async fn read_holders(zk: &dyn TreeReader, path: &str) -> Result<Option<HoldersAndWaiters>> {
-    if let Some(semaphore) = find_owning_semaphore(zk, path).await? {
-        return semaphore.read(zk).await.map(Some);
+    if let Some((kind, owner)) = RecipeKind::find_owner(zk, path).await?
+        && let Some(layout) = layout_of_semaphore(kind)
+    {
+        return read_semaphore(zk, owner, layout).await.map(Some);
     }
-    for layout in [Layout::Curator, Layout::Kazoo] {
-        if let Some(semaphore) = SemaphoreListing::find(zk, path, layout).await? {
-            return semaphore.read(zk).await.map(Some);
+    let children = &list_directory(zk, path).await?;
+    let znode = ListedZnode { zk, path, children };
+    for kind in [RecipeKind::Semaphore, RecipeKind::KazooSemaphore] {
+        if let Some(layout) = layout_of_semaphore(kind)
+            && kind.is_at(znode).await?
+        {
+            return read_semaphore(zk, path, layout).await.map(Some);
         }
     }
-
-    let children = list_directory(zk, path).await?.unwrap_or_default();
-    if children.contains(CRON_ELECTION) {
+    if RecipeKind::CronJob.is_at(znode).await? {
         let election = join(path, CRON_ELECTION);
-        let candidates = list_directory(zk, &election).await?.unwrap_or_default();
+        let candidates = list_directory(zk, &election).await?;
         let holders = read_lock(zk, &election, &candidates.names).await?;
         let kind = Some(LockRecipe::Election);
         return Ok(Some(HoldersAndWaiters { kind, ..holders }));
     }
+
     let is_lock = match children.names.as_slice() {
         // A directory that has had children may be a lock that is free now.
         [] => (zk.exists(path).await?).is_some_and(|stat| stat.cversion != 0),
-        names => names.iter().any(|name| Contender::parse(name).is_some()),
+        // A persistent znode with such a name blocks the lock too.
+        names => names.iter().any(|name| is_contender_name(name)),
     };
-    match is_lock {
-        true => read_lock(zk, path, &children.names).await.map(Some),
-        false => Ok(None),
+    if is_lock {
+        return read_lock(zk, path, &children.names).await.map(Some);
+    }
+    // The path can be a semaphore whose leases the user may not read. This then fails.
+    list_directory(zk, &SemaphoreDirectories::new(path, Layout::Curator).leases).await?;
+    Ok(None)
+}
+
+const fn layout_of_semaphore(kind: RecipeKind) -> Option<Layout> {
+    match kind {
+        RecipeKind::Semaphore => Some(Layout::Curator),
+        RecipeKind::KazooSemaphore => Some(Layout::Kazoo),
+        _ => None,
     }
 }
 
@@ -115,116 +131,48 @@ pub(crate) async fn read_lock(
     })
 }
 
-/// Returns the semaphore that has `path` as the directory of its queue or of its leases.
-pub(crate) async fn find_owning_semaphore(
+pub(crate) async fn read_semaphore(
     zk: &dyn TreeReader,
     path: &str,
-) -> Result<Option<SemaphoreListing>> {
-    let Some((owner, layout)) = SemaphoreDirectories::owner_of(path) else {
-        return Ok(None);
-    };
-    SemaphoreListing::guess(zk, owner, layout).await
-}
-
-/// The names in the two directories of a semaphore.
-pub(crate) struct SemaphoreListing {
-    path: String,
     layout: Layout,
-    directories: SemaphoreDirectories,
-    leases: ChildList,
-    queue: ChildList,
-}
+) -> Result<HoldersAndWaiters> {
+    let directories = SemaphoreDirectories::new(path, layout);
+    let lease_list = list_directory(zk, &directories.leases).await?;
+    let queue_list = list_directory(zk, &directories.queue).await?;
+    let mut names = Vec::from_iter(lease_list.names.iter().map(String::as_str));
+    names.retain(|name| is_kazoo_lease_name(name));
+    let czxids = read_czxids(zk, &directories.leases, &names).await?;
+    names.retain(|name| czxids.contains_key(*name));
+    names.sort_by_key(|name| czxids.get(*name));
+    let mut leases = read_nodes(zk, &directories.leases, &names).await?;
+    let queue = read_lock(zk, &directories.queue, &queue_list.names).await?;
 
-impl SemaphoreListing {
-    /// Returns `None` if `path` is no semaphore with this layout.
-    pub(crate) async fn find(
-        zk: &dyn TreeReader,
-        path: &str,
-        layout: Layout,
-    ) -> Result<Option<Self>> {
-        let directories = SemaphoreDirectories::new(path, layout);
-        let Some(leases) = list_directory(zk, &directories.leases).await? else {
-            return Ok(None);
-        };
-        // The servers delete the queue's directory while it is empty, if it is a container.
-        let queue = list_directory(zk, &directories.queue).await?;
-        if queue.is_none() && !leases.names.iter().any(|name| is_lease_name(name)) {
-            return Ok(None);
-        }
-        let queue = queue.unwrap_or_default();
-        if !leases.is_empty_or_has(is_kazoo_lease_name)
-            || !queue.is_empty_or_has(|name| Contender::parse(name).is_some())
-        {
-            return Ok(None);
-        }
-        if let Some(name) = leases.names.first()
-            && let Some(stat) = zk.exists(join(&directories.leases, name)).await?
-            && stat.ephemeral_owner == 0
-        {
-            return Ok(None);
-        }
-        Ok(Some(Self {
-            path: path.to_owned(),
-            layout,
-            directories,
-            leases,
-            queue,
-        }))
-    }
-
-    /// Like [`find`](Self::find), if only a name suggests a semaphore. Its directories may then
-    /// belong to other users.
-    pub(crate) async fn guess(
-        zk: &dyn TreeReader,
-        path: &str,
-        layout: Layout,
-    ) -> Result<Option<Self>> {
-        match Self::find(zk, path, layout).await {
-            Err(error) if error.kind() == ErrorKind::NoAuth => Ok(None),
-            semaphore => semaphore,
+    // Curator's first waiter creates its lease, and then waits until the leases are few enough.
+    // Our client leaves the same znodes if one of its tasks has a permit and the next one
+    // waits.
+    let mut has_uncertain_holder = false;
+    if let (Layout::Curator, Some(first), Some(&name)) =
+        (layout, queue.holders.first(), names.last())
+        && let Some(newest) = zk.exists(join(&directories.leases, name)).await?
+    {
+        let is_own = first.session.map(|id| id.0) == Some(newest.ephemeral_owner);
+        has_uncertain_holder = is_own && first.czxid < newest.czxid;
+        if let Some(lease) = leases.nodes.last_mut().filter(|lease| lease.name == name) {
+            lease.may_be_waiting = has_uncertain_holder;
         }
     }
-
-    /// Whether the semaphore's own znode has no children, so that a search passes over it.
-    pub(crate) fn is_leaf(&self) -> bool {
-        self.layout == Layout::Kazoo && self.leases.total == 0
-    }
-
-    pub(crate) async fn read(self, zk: &dyn TreeReader) -> Result<HoldersAndWaiters> {
-        let mut names = Vec::from_iter(self.leases.names.iter().map(String::as_str));
-        let czxids = read_czxids(zk, &self.directories.leases, &names).await?;
-        names.retain(|name| czxids.contains_key(*name));
-        names.sort_by_key(|name| czxids.get(*name));
-        let mut leases = read_nodes(zk, &self.directories.leases, &names).await?;
-        let queue = read_lock(zk, &self.directories.queue, &self.queue.names).await?;
-
-        // Curator's first waiter creates its lease, and then waits until the leases are few enough.
-        // Our client leaves the same znodes if one of its tasks has a permit and the next one
-        // waits.
-        let mut has_uncertain_holder = false;
-        if let (Layout::Curator, Some(first), Some(&name)) =
-            (self.layout, queue.holders.first(), names.last())
-            && let Some(newest) = zk.exists(join(&self.directories.leases, name)).await?
-        {
-            let is_own = first.session.map(|id| id.0) == Some(newest.ephemeral_owner);
-            has_uncertain_holder = is_own && first.czxid < newest.czxid;
-            if let Some(lease) = leases.nodes.last_mut().filter(|lease| lease.name == name) {
-                lease.may_be_waiting = has_uncertain_holder;
-            }
-        }
-        let lease_count = names.len() - leases.deleted.len() + self.leases.omitted;
-        Ok(HoldersAndWaiters {
-            path: self.path,
-            kind: Some(LockRecipe::Semaphore),
-            holding: lease_count.saturating_sub(has_uncertain_holder.into()),
-            has_uncertain_holder,
-            holders: leases.nodes,
-            waiting: queue.holding + queue.waiting + self.queue.omitted,
-            waiters: queue.holders.into_iter().chain(queue.waiters).collect(),
-            has_mixed_layouts: false,
-            refusal: leases.refusal.or(queue.refusal),
-        })
-    }
+    let lease_count = names.len() - leases.deleted.len() + lease_list.omitted;
+    Ok(HoldersAndWaiters {
+        path: path.to_owned(),
+        kind: Some(LockRecipe::Semaphore),
+        holding: lease_count.saturating_sub(has_uncertain_holder.into()),
+        has_uncertain_holder,
+        holders: leases.nodes,
+        waiting: queue.holding + queue.waiting + queue_list.omitted,
+        waiters: queue.holders.into_iter().chain(queue.waiters).collect(),
+        has_mixed_layouts: false,
+        refusal: leases.refusal.or(queue.refusal),
+    })
 }
 
 fn names_of<'a>(queue: &ContenderQueue<'a>) -> Vec<&'a str> {

@@ -1,4 +1,4 @@
-//! Recognises a job queue, and reads its state.
+//! Reads the state of a job queue.
 //!
 //! `JobQueue::stats` and `JobQueue::list` do not suit a search. The first writes a znode to read
 //! the ensemble's clock, which a read-only console must not do. The second keeps all names and
@@ -11,13 +11,12 @@ use serde::Serialize;
 use zk_client::{ErrorKind, Handle, Node, Result};
 use zk_proto::path::join;
 use zk_recipes::__private::{
-    JOB_QUEUE_PAUSE, JobDirectory, is_job_document, parse_job_record, parse_job_time,
+    JOB_QUEUE_PAUSE, JobDirectory, is_job_pause, parse_job_record, parse_job_time,
 };
 use zk_recipes::JobId;
 use zk_recipes::queue::QueueFormat;
 
 use crate::nodes::text_preview;
-use crate::reader::list_or_empty;
 use crate::{ChildList, ItemCount, TreeReader, or_empty};
 
 /// The number of jobs that are shown for each state.
@@ -78,58 +77,6 @@ pub async fn has_job_queue(zk: &Handle, path: &str) -> Result<bool> {
     Ok(ready.is_some())
 }
 
-/// Whether a znode with these children is a job queue.
-pub(crate) async fn is_job_queue(
-    zk: &dyn TreeReader,
-    path: &str,
-    names: &[String],
-) -> Result<bool> {
-    let has = |directory: JobDirectory| names.iter().any(|name| name == directory.name());
-    if !has(JobDirectory::Ready) {
-        return Ok(false);
-    }
-    // A worker creates all directories. Producers and operators create only those that they use.
-    if JobDirectory::ALL.into_iter().all(has) {
-        return Ok(true);
-    }
-    if has(JobDirectory::Delayed) || has_pause(names) {
-        for directory in [JobDirectory::Ready, JobDirectory::Delayed] {
-            let jobs = list_or_empty(zk, &join(path, directory.name())).await?;
-            if !jobs.is_empty_or_has(|name| directory.is_job_name(name)) {
-                return Ok(false);
-            }
-        }
-        return Ok(true);
-    }
-    // A plain queue can have the name `ready` too, so the first readable item decides.
-    let ready = join(path, JobDirectory::Ready.name());
-    let items = or_empty(
-        zk.list_children(&ready, JOBS_SHOWN_MAX, &is_ready_name)
-            .await,
-    )?;
-    for name in &items.names {
-        if let Ok(item) = zk.get(join(&ready, name)).await {
-            return Ok(is_job_document(&item.data));
-        }
-    }
-    Ok(false)
-}
-
-/// Whether the child `name` of `parent` is a directory of a job queue.
-pub(crate) async fn is_job_directory(
-    zk: &dyn TreeReader,
-    parent: &str,
-    name: &str,
-) -> Result<bool> {
-    let is_directory = |name: &str| JobDirectory::ALL.map(JobDirectory::name).contains(&name);
-    if !is_directory(name) {
-        return Ok(false);
-    }
-    let is_part = |name: &str| is_directory(name) || name == JOB_QUEUE_PAUSE;
-    let siblings = or_empty(zk.list_children(parent, usize::MAX, &is_part).await)?;
-    is_job_queue(zk, parent, &siblings.names).await
-}
-
 /// `names` are the children of the queue.
 pub(crate) async fn read_job_queue(
     zk: &dyn TreeReader,
@@ -147,7 +94,7 @@ pub(crate) async fn read_job_queue(
     let is_waiting = |name: &str| is_ready_name(name) && !is_claimed(name);
     let waiting = or_empty(zk.list_children(&ready, JOBS_SHOWN_MAX, &is_waiting).await)?;
     Ok(JobQueueReport {
-        is_paused: has_pause(names),
+        is_paused: has_pause(zk, path, names).await?,
         ready: read_jobs(zk, &ready, &waiting).await,
         running: read_jobs(zk, &ready, &claims).await,
         delayed: read_timed_jobs(zk, &path_of(JobDirectory::Delayed)).await?,
@@ -179,7 +126,7 @@ async fn read_jobs(zk: &dyn TreeReader, directory: &str, children: &ChildList) -
     let jobs = stream::iter(reads).buffered(limits.in_flight_max).boxed();
     let reads: Vec<_> = jobs.collect().await;
     let mut list = JobList {
-        count: children.count(),
+        count: ItemCount::of(children),
         jobs: Vec::new(),
         unreadable: Vec::new(),
     };
@@ -211,8 +158,15 @@ fn to_job_report(name: &str, path: String, node: &Node) -> JobReport {
     }
 }
 
-fn has_pause(names: &[String]) -> bool {
-    names.iter().any(|name| name == JOB_QUEUE_PAUSE)
+/// If the user may not read the znode, its name decides.
+async fn has_pause(zk: &dyn TreeReader, path: &str, names: &[String]) -> Result<bool> {
+    if !names.iter().any(|name| name == JOB_QUEUE_PAUSE) {
+        return Ok(false);
+    }
+    match zk.exists(join(path, JOB_QUEUE_PAUSE)).await {
+        Err(error) if error.kind() == ErrorKind::NoAuth => Ok(true),
+        stat => Ok(stat?.as_ref().is_some_and(is_job_pause)),
+    }
 }
 
 fn is_ready_name(name: &str) -> bool {

@@ -12,7 +12,7 @@ use crate::TreeReader;
 /// The number of data bytes in the text of a znode.
 const PREVIEW_BYTES: usize = 120;
 /// A longer id is cut.
-const ID_CHARS_MAX: usize = 200;
+pub(crate) const ID_CHARS_MAX: usize = 200;
 
 /// A znode of a recipe.
 #[derive(Debug, Serialize)]

@@ -1,32 +1,32 @@
-//! Recognises recipes by the names of the znodes that they create.
-//!
-//! The module `layout` of the recipes defines the names. Curator and kazoo use the same ones.
+//! Reads the state of the recipe at a path. The table of layouts in the recipes recognises it.
 
 use serde::Serialize;
 use zk_client::{ErrorKind, Result};
-use zk_proto::path::{join, split};
+use zk_proto::path::join;
 use zk_recipes::__private::{
-    CONFIG_REPORTS, CRON_ELECTION, Contender, LockRecipe, SemaphoreDirectories, is_config_report,
-    is_reserved_name, read_config_reports,
+    CONFIG_HISTORY, CONFIG_REPORTS, CONFIG_STAGED, CRON_ELECTION, ListedZnode, LockRecipe,
+    PARTITIONER_LOCKS, PARTITIONER_MEMBERS, POOL_MEMBERS, POOL_TASKS, RecipeKind, is_config_report,
+    is_reserved_name, is_staged_value, list_or_empty, parse_revision_name, read_config_reports,
+    read_if_allowed,
 };
 use zk_recipes::Layout;
 use zk_recipes::config::InstanceReport;
 use zk_recipes::cron::CronStatus;
 
-use crate::holders::{SemaphoreListing, find_owning_semaphore, read_lock};
-use crate::job_queues::{is_job_directory, is_job_queue, read_job_queue};
+use crate::barriers::{find_barriers, read_double_barrier};
+use crate::holders::{read_lock, read_semaphore};
+use crate::job_queues::read_job_queue;
+use crate::leases::is_counted_lease;
 use crate::nodes::read_nodes;
-use crate::queues::{
-    has_items, is_item_name, is_locking_queue, is_locking_queue_directory, read_locking_queue,
-    read_queue,
+use crate::queues::{read_locking_queue, read_queue};
+use crate::reader::{child_names, list_directory};
+use crate::{
+    ChildList, HoldersAndWaiters, ItemCount, JobQueueReport, LeaseReport, RecipeNode, TreeReader,
+    read_leases,
 };
-use crate::reader::{child_names, list_or_empty};
-use crate::{ChildList, HoldersAndWaiters, ItemCount, JobQueueReport, RecipeNode, TreeReader};
 
 /// A longer status of a scheduled job is not shown. The recipe writes at most a few kilobytes.
 const CRON_STATUS_BYTES_MAX: usize = 16 * 1024;
-/// The names of configuration revisions begin with this text.
-const REVISION_PREFIX: &str = "v-";
 
 /// A recipe and its state.
 #[derive(Debug, Serialize)]
@@ -75,6 +75,42 @@ pub enum RecipeState {
         /// The members, by name.
         members: Vec<RecipeNode>,
     },
+    /// A partitioner. The lock of each item is a recipe of its own.
+    Partitioner {
+        /// The number of items that have a lock.
+        items: usize,
+        /// The number of members.
+        size: usize,
+        /// The members, by name.
+        members: Vec<RecipeNode>,
+    },
+    /// A task pool. The election of each task is a recipe of its own.
+    TaskPool {
+        /// The number of tasks.
+        tasks: usize,
+        /// The number of members.
+        size: usize,
+        /// The members, by name.
+        members: Vec<RecipeNode>,
+    },
+    /// A time lease.
+    TimeLease {
+        /// The records, also of the leases that have ended.
+        leases: Vec<LeaseReport>,
+    },
+    /// A barrier that is set, or another unused znode without data.
+    Barrier,
+    /// A double barrier with members.
+    DoubleBarrier {
+        /// The number of members.
+        size: usize,
+        /// The number of members that begins a round, if their names show it.
+        needed: Option<usize>,
+        /// Whether a round is in progress.
+        has_begun: bool,
+        /// The members, by name.
+        members: Vec<RecipeNode>,
+    },
     /// A value with a history or with reporting instances.
     Configuration {
         /// The number of revisions in the history.
@@ -97,127 +133,147 @@ pub enum RecipeState {
 /// The error of a listing or a read.
 pub async fn read_recipe(zk: &dyn TreeReader, path: &str) -> Result<Option<RecipeReport>> {
     let children = child_names(zk, path).await?;
-    detect_recipe(zk, path, children).await
+    match examine(zk, path, &children).await? {
+        Finding::Recipe(report) => Ok(Some(*report)),
+        Finding::OtherRecipe | Finding::Directory => Ok(None),
+    }
 }
 
-/// Recognises the recipe at a path by its children. A search calls this for each znode that has
-/// children, and then finds each recipe once.
+/// Returns the recipe at a path, or else the barriers among its children. A search calls this for
+/// each znode that has children, and then finds each recipe once.
 ///
 /// # Errors
 /// The error of a listing or a read.
-pub async fn detect_recipe(
-    zk: &dyn TreeReader,
-    path: &str,
-    mut children: ChildList,
-) -> Result<Option<RecipeReport>> {
-    if is_part_of_other_recipe(zk, path, &children.names).await? {
-        return Ok(None);
-    }
-    if let Some(semaphore) = find_owning_semaphore(zk, path).await? {
-        return match semaphore.is_leaf() {
-            true => Ok(to_report(semaphore.read(zk).await?)),
-            false => Ok(None),
-        };
-    }
-    if SemaphoreDirectories::has_leases(&children.names)
-        && let Some(semaphore) = SemaphoreListing::find(zk, path, Layout::Curator).await?
-    {
-        return Ok(to_report(semaphore.read(zk).await?));
-    }
-
-    let names = &children.names;
-    let state = if is_locking_queue(zk, path, names).await? {
-        read_locking_queue(zk, path).await?
-    } else if is_job_queue(zk, path, names).await? {
-        RecipeState::JobQueue(read_job_queue(zk, path, names).await?)
-    } else if children.contains(CRON_ELECTION) {
-        read_cron_job(zk, path).await?
-    } else if (children.contains("history") || children.contains(CONFIG_REPORTS))
-        && let Some(state) = read_configuration(zk, path, children.contains("staged")).await?
-    {
-        state
-    } else if has_items(zk, path, names).await? {
-        read_queue(zk, path, &children).await?
-    } else if names.iter().any(|name| is_item_name(name)) {
-        // These are claims, which their queue shows.
-        return Ok(None);
-    } else {
-        children.names.retain(|name| !is_reserved_name(name));
-        return detect_clients(zk, path, &children).await;
-    };
-    let path = path.to_owned();
-    Ok(Some(RecipeReport { path, state }))
-}
-
-/// Recognises the recipes whose children are the znodes of clients.
-async fn detect_clients(
+pub async fn detect_recipes(
     zk: &dyn TreeReader,
     path: &str,
     children: &ChildList,
-) -> Result<Option<RecipeReport>> {
-    let names = &children.names;
-    if names.iter().any(|name| Contender::parse(name).is_some()) {
-        return match children.omitted {
-            0 => Ok(to_report(read_lock(zk, path, names).await?)),
-            // The holder may be among the omitted names.
-            _ => Ok(None),
-        };
+) -> Result<Vec<RecipeReport>> {
+    match examine(zk, path, children).await? {
+        Finding::Recipe(report) => Ok(vec![*report]),
+        Finding::OtherRecipe => Ok(Vec::new()),
+        Finding::Directory => find_barriers(zk, path, children).await,
     }
-    if let Some(first) = names.first()
-        && (children.is_without_ephemerals || !is_ephemeral(zk, &join(path, first)).await?)
-    {
-        return Ok(None);
-    }
-    if let Some(semaphore) = SemaphoreListing::guess(zk, path, Layout::Kazoo).await? {
-        return Ok(to_report(semaphore.read(zk).await?));
-    }
+}
 
-    let size = children.count().seen;
-    let members = read_nodes(zk, path, names).await?.nodes;
-    let is_group = size > 0 && members.iter().all(|member| member.session.is_some());
+/// What a znode is.
+enum Finding {
+    Recipe(Box<RecipeReport>),
+    /// A part of a recipe that is shown at another path, or a recipe that has no state to show.
+    OtherRecipe,
+    Directory,
+}
+
+async fn examine(zk: &dyn TreeReader, path: &str, children: &ChildList) -> Result<Finding> {
+    if path.split('/').any(is_reserved_name) {
+        return Ok(Finding::OtherRecipe);
+    }
+    let (path, state) = match RecipeKind::find_owner(zk, path).await? {
+        // A search passes over the semaphore's own znode while that has no children.
+        Some((RecipeKind::KazooSemaphore, owner)) if child_names(zk, owner).await?.total == 0 => {
+            let semaphore = read_semaphore(zk, owner, Layout::Kazoo).await?;
+            (owner, to_state(semaphore))
+        }
+        // The parts of these show what they are: a group of agents, claims, or a record.
+        None | Some((RecipeKind::Fleet | RecipeKind::Queue | RecipeKind::TimeLease, _)) => {
+            match RecipeKind::recognize(ListedZnode { zk, path, children }).await? {
+                Some(kind) => (path, read_state(zk, kind, path, children).await?),
+                None => return Ok(Finding::Directory),
+            }
+        }
+        Some(_) => return Ok(Finding::OtherRecipe),
+    };
     let path = path.to_owned();
-    let state = RecipeState::Group { size, members };
-    Ok(is_group.then_some(RecipeReport { path, state }))
+    Ok(match state {
+        Some(state) => Finding::Recipe(Box::new(RecipeReport { path, state })),
+        None => Finding::OtherRecipe,
+    })
 }
 
-async fn is_ephemeral(zk: &dyn TreeReader, path: &str) -> Result<bool> {
-    match zk.exists(path).await {
-        Ok(stat) => Ok(stat.is_some_and(|stat| stat.ephemeral_owner != 0)),
-        Err(error) if error.kind() == ErrorKind::NoAuth => Ok(false),
-        Err(error) => Err(error),
-    }
+async fn read_state(
+    zk: &dyn TreeReader,
+    kind: RecipeKind,
+    path: &str,
+    children: &ChildList,
+) -> Result<Option<RecipeState>> {
+    let names = &children.names;
+    Ok(match kind {
+        RecipeKind::Semaphore => to_state(read_semaphore(zk, path, Layout::Curator).await?),
+        RecipeKind::KazooSemaphore => to_state(read_semaphore(zk, path, Layout::Kazoo).await?),
+        // The holder may be among the omitted names.
+        RecipeKind::Lock if children.omitted > 0 => None,
+        RecipeKind::Lock => to_state(read_lock(zk, path, names).await?),
+        RecipeKind::Queue => Some(read_queue(zk, path, children).await?),
+        RecipeKind::LockingQueue => Some(read_locking_queue(zk, path).await?),
+        RecipeKind::JobQueue => Some(RecipeState::JobQueue(
+            read_job_queue(zk, path, names).await?,
+        )),
+        RecipeKind::CronJob => Some(read_cron_job(zk, path).await?),
+        RecipeKind::Configuration => Some(read_configuration(zk, path).await?),
+        RecipeKind::Partitioner => {
+            let (size, members) = read_members(zk, &join(path, PARTITIONER_MEMBERS)).await?;
+            let items = count_children(zk, &join(path, PARTITIONER_LOCKS)).await?;
+            Some(RecipeState::Partitioner {
+                items,
+                size,
+                members,
+            })
+        }
+        RecipeKind::TaskPool => {
+            let (size, members) = read_members(zk, &join(path, POOL_MEMBERS)).await?;
+            let tasks = count_children(zk, &join(path, POOL_TASKS)).await?;
+            Some(RecipeState::TaskPool {
+                tasks,
+                size,
+                members,
+            })
+        }
+        RecipeKind::TimeLease if is_counted_lease(zk, path).await? => None,
+        RecipeKind::TimeLease => {
+            let leases = read_leases(ListedZnode { zk, path, children }).await?;
+            Some(RecipeState::TimeLease { leases })
+        }
+        RecipeKind::Barrier => Some(RecipeState::Barrier),
+        RecipeKind::DoubleBarrier => Some(read_double_barrier(zk, path, children).await?),
+        RecipeKind::Group => read_group(zk, path, children).await?,
+        RecipeKind::TwoPhaseCommit
+        | RecipeKind::Fleet
+        | RecipeKind::Claims
+        | RecipeKind::TtlNode => None,
+    })
 }
 
-fn to_report(holders: HoldersAndWaiters) -> Option<RecipeReport> {
-    let path = holders.path.clone();
-    let state = match holders.kind? {
+/// Returns `None` if one of the first children is persistent.
+async fn read_group(
+    zk: &dyn TreeReader,
+    path: &str,
+    children: &ChildList,
+) -> Result<Option<RecipeState>> {
+    let names = Vec::from_iter(children.names.iter().filter(|name| !is_reserved_name(name)));
+    let size = names.len() + children.omitted;
+    let members = read_nodes(zk, path, &names).await?.nodes;
+    let is_group = members.iter().all(|member| member.session.is_some());
+    Ok(is_group.then_some(RecipeState::Group { size, members }))
+}
+
+/// Returns the number of the members in a directory, and the first ones.
+async fn read_members(zk: &dyn TreeReader, directory: &str) -> Result<(usize, Vec<RecipeNode>)> {
+    let children = list_directory(zk, directory).await?;
+    let members = read_nodes(zk, directory, &children.names).await?.nodes;
+    Ok((ItemCount::of(&children).seen, members))
+}
+
+async fn count_children(zk: &dyn TreeReader, directory: &str) -> Result<usize> {
+    Ok(ItemCount::of(&list_directory(zk, directory).await?).seen)
+}
+
+fn to_state(holders: HoldersAndWaiters) -> Option<RecipeState> {
+    Some(match holders.kind? {
         LockRecipe::Lock => RecipeState::Lock(holders),
         LockRecipe::ReadWriteLock => RecipeState::ReadWriteLock(holders),
         LockRecipe::Election => RecipeState::Election(holders),
         LockRecipe::Semaphore => RecipeState::Semaphore(holders),
-    };
-    Some(RecipeReport { path, state })
-}
-
-/// Whether a directory is a part of another recipe. That recipe shows its contents.
-async fn is_part_of_other_recipe(
-    zk: &dyn TreeReader,
-    path: &str,
-    names: &[String],
-) -> Result<bool> {
-    let Some((parent, name)) = split(path) else {
-        return Ok(false);
-    };
-    if path.split('/').any(is_reserved_name) {
-        return Ok(true);
-    }
-    match name {
-        CRON_ELECTION => Ok(true),
-        "history" => Ok(names.iter().any(|name| name.starts_with(REVISION_PREFIX))),
-        CONFIG_REPORTS => Ok(names.iter().any(|name| is_config_report(name))),
-        _ if is_locking_queue_directory(zk, parent, name).await? => Ok(true),
-        _ => is_job_directory(zk, parent, name).await,
-    }
+    })
 }
 
 async fn read_cron_job(zk: &dyn TreeReader, path: &str) -> Result<RecipeState> {
@@ -232,32 +288,26 @@ async fn read_cron_job(zk: &dyn TreeReader, path: &str) -> Result<RecipeState> {
     })
 }
 
-/// Reads a configuration. Returns `None` if the znode has neither revisions nor reports.
-async fn read_configuration(
-    zk: &dyn TreeReader,
-    path: &str,
-    is_staged: bool,
-) -> Result<Option<RecipeState>> {
-    let history = join(path, "history");
+async fn read_configuration(zk: &dyn TreeReader, path: &str) -> Result<RecipeState> {
+    let history = join(path, CONFIG_HISTORY);
     let mut revisions = child_names(zk, &history).await?.names;
     let mut instances = read_config_instances(zk, path).await?;
-    revisions.retain(|name| name.starts_with(REVISION_PREFIX));
+    revisions.retain(|name| parse_revision_name(name).is_some());
     revisions.sort_unstable_by(|a, b| b.cmp(a));
-    if revisions.is_empty() && instances.is_empty() {
-        return Ok(None);
-    }
+    let staged = read_if_allowed(zk, &join(path, CONFIG_STAGED)).await?;
+    let is_staged = staged.is_some_and(|node| is_staged_value(&node.data, &node.stat));
     let instance_count = instances.len();
     instances.sort_by_key(|instance| (instance.rejection.is_none(), instance.is_current));
     instances.truncate(zk.limits().shown_max);
     let revision_count = revisions.len();
     let revisions = read_nodes(zk, &history, &revisions).await?.nodes;
-    Ok(Some(RecipeState::Configuration {
+    Ok(RecipeState::Configuration {
         revision_count,
         revisions,
         is_staged,
         instance_count,
         instances,
-    }))
+    })
 }
 
 async fn read_config_instances(zk: &dyn TreeReader, path: &str) -> Result<Vec<InstanceReport>> {

@@ -8,6 +8,7 @@
 //!
 //! The Stat of the directory counts the children, but some of them may be no members. So only a
 //! list proves that enough members have entered. The member that has arrived last reads that list.
+//! The name of a member shows its count, and the round begins only when the highest one is reached.
 //!
 //! To leave, each member deletes its znode and waits until the first member's znode is gone. The
 //! first member waits until all others are gone, and deletes "ready" last. This is Curator's
@@ -25,15 +26,20 @@
 use std::ops::Deref;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::try_join;
 use tokio::time::timeout;
 use zk_client::__private::AclRule;
-use zk_client::{AsHandle, ErrorKind, Handle, OwnedNode, WatchEvent, Zxid};
+use zk_client::{AsHandle, ErrorKind, Handle, OwnedNode, Stat, WatchEvent, Zxid};
 
 use crate::error::{Error, Result};
 use crate::guard::held_nodes::{HeldNodes, delete_owned_node};
 use crate::guard::term::Term;
-use crate::layout::child_path;
+use crate::layout::{
+    ListedZnode, ROUND_FLAG, RecipeKind, child_path, is_barrier_node, is_member_name,
+    is_own_member_name, list_or_empty, member_label, parse_member_count,
+    remove_persistent_children,
+};
 use crate::lock::lock_queue::{LockQueue, list_children, wait_for_removal};
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
@@ -41,10 +47,11 @@ use crate::support::arguments::{check_path, invalid_argument};
 use crate::support::attempts::{
     Attempt, RetryExt, in_session, repeat, wait_for_event, wait_or_try_once, while_connected,
 };
+use crate::support::other_recipes::other_recipe;
 use crate::support::removal::delete_unless_newer;
 
-/// The child that exists while a round is in progress.
-const READY_NODE: &str = "ready";
+/// The name, before its sequence number, of a child that exists only within one transaction.
+const PROBE_PREFIX: &str = ".zk-probe-";
 
 /// The lock is a sibling of the directory and not a child, because other libraries count each child
 /// as a member.
@@ -59,7 +66,9 @@ const LAST_MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// [`enter`](Self::enter) returns when enough members have entered, and
 /// [`leave`](BarrierGuard::leave) when all have left. The members can use the barrier for any
-/// number of rounds. A client that arrives during a round waits for the next one.
+/// number of rounds. A client that arrives during a round waits for the next one. If the waiting
+/// members have different counts, the highest one applies. Members of Curator and kazoo do not show
+/// their count, and they begin a round as soon as it is reached.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -90,9 +99,9 @@ const LAST_MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 ///
 /// # Znodes
 /// ```text
-/// <path>/_c_<uuid>-member    ephemeral; one for each member
-/// <path>/ready               exists during a round
-/// <path>.zk-ready-lock       ephemeral; exists while a client cleans up after a failed member
+/// <path>/_c_<uuid>-of3-member   ephemeral; one for each member, with its count
+/// <path>/ready                  exists during a round
+/// <path>.zk-ready-lock          ephemeral; exists while a client cleans up after a failed member
 /// ```
 ///
 /// One member deletes `ready` at the end of a round. If that member fails, another client deletes
@@ -139,7 +148,9 @@ impl DoubleBarrier {
     /// again.
     ///
     /// # Errors
-    /// As [`Mutex::lock`](crate::Mutex::lock).
+    /// [`Error::ForeignZnode`] if the child `ready` has data or children, and
+    /// [`Error::OtherRecipe`] if it belongs to a job queue. Otherwise as
+    /// [`Mutex::lock`](crate::Mutex::lock).
     ///
     /// # Cancel safety
     /// If you drop the future, the client is not a member.
@@ -168,7 +179,8 @@ impl DoubleBarrier {
                 return Ok(None);
             }
             let acl = self.lock_queue.read_contender_acl(&zk).await?;
-            let create = self.lock_queue.prepare_create(&zk, "member", &acl);
+            let label = member_label(self.members);
+            let create = self.lock_queue.prepare_create(&zk, &label, &acl);
             let node = create.protected().owned().await?;
             let arrived = node.stat().czxid;
             let own = self.lock_queue.hold(node);
@@ -209,12 +221,13 @@ impl DoubleBarrier {
         waiting: Waiting,
     ) -> Result<Attempt<bool>> {
         let directory = &self.lock_queue.directory;
-        let ready = child_path(directory, READY_NODE);
+        let ready = child_path(directory, ROUND_FLAG);
         loop {
             let watch = zk.exists(&*ready).watched().into_future();
             let count = zk.exists(directory).into_future();
             let ((stat, mut created), parent) = try_join(watch, count).await?;
             if let Some(stat) = stat {
+                check_is_round_flag(zk, &ready, &stat).await?;
                 return Ok(Attempt::Done(arrived < stat.czxid));
             }
 
@@ -228,14 +241,17 @@ impl DoubleBarrier {
                     Err(_elapsed) => {}
                 }
             }
-            if may_suffice && list_members(zk, directory).await?.len() >= self.members {
-                let zk = zk.with_derived_acl().await?;
-                return match zk.create(&*ready, "").await {
-                    Ok(_) => Ok(Attempt::Done(true)),
-                    Err(error) if error.kind() == ErrorKind::NodeExists => Ok(Attempt::Done(true)),
-                    Err(error) if error.kind() == ErrorKind::NoNode => Ok(Attempt::Done(false)),
-                    Err(error) => Err(error.into()),
-                };
+            if may_suffice {
+                match self.try_begin_round(zk, &ready).await? {
+                    RoundStart::Begun => return Ok(Attempt::Done(true)),
+                    RoundStart::DirectoryDeleted => return Ok(Attempt::Done(false)),
+                    RoundStart::TooFewMembers => {}
+                    // The new child can be "ready". Its event has arrived before the reply.
+                    RoundStart::NewChild => match created.now_or_never() {
+                        Some(Ok(WatchEvent::Created { .. })) => return Ok(Attempt::Done(true)),
+                        _ => return Ok(Attempt::Conflict),
+                    },
+                }
             }
 
             if waiting == Waiting::Refused {
@@ -248,6 +264,50 @@ impl DoubleBarrier {
             }
         }
     }
+
+    /// Creates "ready" if the members are enough for each of them.
+    async fn try_begin_round(&self, zk: &Handle, ready: &str) -> Result<RoundStart> {
+        let directory = &self.lock_queue.directory;
+        let Some(children) = zk.children(directory).optional().await? else {
+            return Ok(RoundStart::DirectoryDeleted);
+        };
+        let members = select_members(zk, directory, children.names).await?;
+        let counts = members.iter().filter_map(|name| parse_member_count(name));
+        if members.len() < counts.fold(self.members, usize::max) {
+            return Ok(RoundStart::TooFewMembers);
+        }
+
+        // A member that arrives after the list is part of the round too, and its count can be
+        // higher. The probe gets the expected number only if no child has been created since.
+        let zk = zk.with_derived_acl().await?;
+        let probe = child_path(directory, PROBE_PREFIX);
+        let expected = format!("{probe}{:010}", next_sequence_number(&children.stat));
+        let txn = zk.txn().op(zk.create(probe, "").sequential());
+        let Err(error) = txn.delete(expected).create(ready, "").await else {
+            return Ok(RoundStart::Begun);
+        };
+        match (error.kind(), error.txn_index()) {
+            (ErrorKind::NoNode, Some(0)) => Ok(RoundStart::DirectoryDeleted),
+            (ErrorKind::NoNode | ErrorKind::NodeExists, _) => Ok(RoundStart::NewChild),
+            _ => Err(error.into()),
+        }
+    }
+}
+
+/// The result of an attempt to begin a round.
+enum RoundStart {
+    Begun,
+    TooFewMembers,
+    /// The directory has got another child since the members were listed.
+    NewChild,
+    DirectoryDeleted,
+}
+
+/// The sequence number of a directory's next child is the number of children that it has ever had.
+/// Its cversion counts each creation and each deletion.
+const fn next_sequence_number(directory: &Stat) -> u32 {
+    let twice = directory.cversion.wrapping_add(directory.num_children);
+    twice.cast_unsigned() / 2
 }
 
 /// Whether a member may wait for other members.
@@ -296,7 +356,7 @@ impl BarrierGuard {
         lock_queue.zk = Handle::clone(own.session());
         let zk = lock_queue.zk.until_answered();
         let directory = &lock_queue.directory;
-        let ready = child_path(directory, READY_NODE);
+        let ready = child_path(directory, ROUND_FLAG);
         let (stat, now) = zk.exists(&*ready).into_future().with_zxid().await?;
         // kazoo may have deleted "ready" already.
         let began = stat.map_or(now, |stat| stat.czxid);
@@ -342,7 +402,7 @@ async fn end_round(lock: OwnedNode, ready: &str, began: Zxid) -> Result<()> {
 
 /// Deletes "ready" of the round that `began`. All members of this round must be gone.
 async fn delete_ready_node(lock_queue: &LockQueue, began: Zxid) -> Result<()> {
-    let ready = child_path(&lock_queue.directory, READY_NODE);
+    let ready = child_path(&lock_queue.directory, ROUND_FLAG);
     let zk = lock_queue.zk.until_answered();
     let attempt = || delete_ready_node_with_lock(&zk, &lock_queue.directory, &ready, began);
     match repeat(&zk, attempt).await {
@@ -352,7 +412,10 @@ async fn delete_ready_node(lock_queue: &LockQueue, began: Zxid) -> Result<()> {
             if matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::QuotaExceeded) => {}
         Err(error) => return Err(error),
     }
-    delete_unless_newer(&lock_queue.zk, &ready, began).await
+    if has_ready_node(&zk, &ready, began).await? {
+        delete_unless_newer(&lock_queue.zk, &ready, began).await?;
+    }
+    Ok(())
 }
 
 /// Like [`delete_ready_node`], but returns `false` if the lock is unusable.
@@ -392,8 +455,35 @@ async fn delete_ready_node_with_lock(
 
 /// Whether "ready" of the round that `began` still exists.
 async fn has_ready_node(zk: &Handle, ready: &str, began: Zxid) -> zk_client::Result<bool> {
-    let stat = zk.exists(ready).await?;
-    Ok(stat.is_some_and(|stat| stat.czxid <= began))
+    match zk.exists(ready).await? {
+        Some(stat) if stat.czxid <= began => is_round_flag(zk, ready, &stat).await,
+        _ => Ok(false),
+    }
+}
+
+async fn is_round_flag(zk: &Handle, ready: &str, stat: &Stat) -> zk_client::Result<bool> {
+    Ok(stat.cversion == 0 && is_barrier_node(zk, ready, stat).await?)
+}
+
+async fn check_is_round_flag(zk: &Handle, ready: &str, stat: &Stat) -> Result<()> {
+    if is_round_flag(zk, ready, stat).await? {
+        return Ok(());
+    }
+    Err(Error::ForeignZnode {
+        path: ready.to_owned(),
+        expected: "the flag of a double barrier, which has no data and no children",
+    })
+}
+
+/// A job queue has a child "ready" too, which looks like the flag until it gets its first job.
+async fn refuse_job_queue(zk: &Handle, path: &str) -> Result<()> {
+    let zk = &zk;
+    let children = &list_or_empty(zk, path).await?;
+    let znode = ListedZnode { zk, path, children };
+    match RecipeKind::JobQueue.is_at(znode).await? {
+        true => Err(other_recipe(path, RecipeKind::JobQueue)),
+        false => Ok(()),
+    }
 }
 
 /// Waits until these members have left, beginning with the last name. Ignores members that arrived
@@ -415,7 +505,8 @@ async fn wait_until_members_left(
                 names.pop();
             }
         }
-        let present = list_members(&zk, directory).await?;
+        let mut present = list_children(&zk, directory).await?;
+        present.sort_unstable();
         names.retain(|name| present.binary_search(name).is_ok());
     }
     Ok(())
@@ -426,11 +517,15 @@ async fn wait_until_members_left(
 async fn wait_for_previous_round(lock_queue: &LockQueue, waiting: Waiting) -> Result<bool> {
     let zk = lock_queue.zk.until_answered();
     let directory = &lock_queue.directory;
-    let ready = child_path(directory, READY_NODE);
+    let ready = child_path(directory, ROUND_FLAG);
     while let Some(stat) = zk.exists(&*ready).await? {
+        check_is_round_flag(&zk, &ready, &stat).await?;
         let names = list_members(&zk, directory).await?;
         match names.first().map(|name| child_path(directory, name)) {
-            None => delete_ready_node(lock_queue, stat.czxid).await?,
+            None => {
+                refuse_job_queue(&zk, directory).await?;
+                delete_ready_node(lock_queue, stat.czxid).await?;
+            }
             Some(_) if waiting == Waiting::Refused => return Ok(false),
             Some(first) => tokio::select! {
                 biased;
@@ -444,8 +539,18 @@ async fn wait_for_previous_round(lock_queue: &LockQueue, waiting: Waiting) -> Re
 
 /// The names of the members in order.
 async fn list_members(zk: &Handle, directory: &str) -> Result<Vec<String>> {
-    let mut names = list_children(zk, directory).await?;
-    names.retain(|name| name != READY_NODE);
+    let names = list_children(zk, directory).await?;
+    select_members(zk, directory, names).await
+}
+
+/// Returns those children that are members, in order.
+async fn select_members(
+    zk: &Handle,
+    directory: &str,
+    mut names: Vec<String>,
+) -> Result<Vec<String>> {
+    names.retain(|name| is_member_name(name));
+    let mut names = remove_persistent_children(zk, directory, names, is_own_member_name).await?;
     names.sort_unstable();
     Ok(names)
 }

@@ -9,15 +9,17 @@ use std::time::Duration;
 
 use tracing::warn;
 use zk_client::__private::{AclRule, KEEP_NODE};
-use zk_client::{AsHandle, ErrorKind, Handle};
+use zk_client::{AsHandle, ErrorKind, Handle, Stat};
 use zk_proto::path::parent_of;
 
 use crate::error::{Error, Result};
-use crate::layout::child_path;
+use crate::layout::{RecipeKind, child_path, is_barrier_node};
 use crate::lock::lock_queue::wait_for_removal;
 use crate::support::attempts::{RetryExt, wait_or_try_once, while_connected};
 use crate::support::creation::create_once;
-use crate::support::removal::delete_if_exists;
+use crate::support::other_recipes::refuse_other_recipe;
+use crate::support::removal::delete_unless_changed;
+use crate::support::stale_reads::read_after_sync;
 
 /// A barrier. All clients wait while its znode exists. It is compatible with Curator's
 /// `DistributedBarrier` and kazoo's `Barrier`.
@@ -39,7 +41,8 @@ use crate::support::removal::delete_if_exists;
 /// after a lost connection and after an expired session.
 ///
 /// # Znodes
-/// The barrier is the persistent znode `<path>`.
+/// The barrier is the persistent znode `<path>`, without data. Any znode at that path makes clients
+/// wait, but [`set`](Self::set) and [`remove`](Self::remove) accept only such a znode.
 #[derive(Debug, Clone)]
 pub struct Barrier {
     zk: Handle,
@@ -64,20 +67,40 @@ impl Barrier {
     /// [`Error::Client`] if the client or its session has ended, or if a server refuses a request
     /// permanently. The outcome is [unknown](zk_client::Outcome::Unknown) only if the session ends
     /// before a server has replied, or if the ACLs allow no
-    /// [marker](zk_client::ClientConfig::marker_directory).
+    /// [marker](zk_client::ClientConfig::marker_directory). [`Error::ForeignZnode`] if the znode
+    /// has data or is ephemeral, and [`Error::OtherRecipe`] if its children are another recipe's.
     pub async fn set(&self) -> Result<()> {
         self.zk.sync(&*self.path).await?;
         let zk = self.zk.until_answered();
         loop {
             let is_set = match self.zk.exists(&*self.path).await? {
                 None => create_once(&zk, &self.path).await?,
-                Some(stat) if stat.cversion == 0 => true,
-                Some(_) => self.keep_node(&zk).await?,
+                Some(stat) => {
+                    self.check_is_barrier(&stat).await?;
+                    stat.cversion == 0 || self.keep_node(&zk).await?
+                }
             };
             if is_set {
                 return Ok(());
             }
             zk.ensure(parent_of(&self.path)).await?;
+        }
+    }
+
+    async fn check_is_barrier(&self, stat: &Stat) -> Result<()> {
+        if !is_barrier_node(&self.zk, &self.path, stat).await? {
+            return Err(self.foreign_znode());
+        }
+        if stat.num_children > 0 {
+            refuse_other_recipe(&self.zk, &self.path, RecipeKind::Barrier).await?;
+        }
+        Ok(())
+    }
+
+    fn foreign_znode(&self) -> Error {
+        Error::ForeignZnode {
+            path: self.path.clone(),
+            expected: "a barrier, which is persistent and has no data",
         }
     }
 
@@ -101,26 +124,36 @@ impl Barrier {
     /// # Errors
     /// As [`set`](Self::set).
     pub async fn remove(&self) -> Result<()> {
-        let removed = delete_if_exists(&self.zk, &self.path).await;
-        if removed.as_ref().err().and_then(Error::kind) != Some(&ErrorKind::NotEmpty) {
-            return removed;
-        }
+        self.zk.sync(&*self.path).await?;
+        let Some(stat) = self.zk.exists(&*self.path).await? else {
+            return Ok(());
+        };
+        self.check_is_barrier(&stat).await?;
+        let removed = delete_unless_changed(&self.zk, &self.path, &stat).await;
+        let removed = match removed {
+            Ok(true) => return Ok(()),
+            Ok(false) => return Err(self.foreign_znode()),
+            Err(error) if error.kind() == Some(&ErrorKind::NotEmpty) => error,
+            Err(error) => return Err(error),
+        };
 
         // The child may be the one that `set` has added.
         let txn = self.zk.txn().delete(child_path(&self.path, KEEP_NODE));
-        match txn.delete(&self.path).commit_once().await {
-            Err(error) if error.kind() == ErrorKind::NoNode => removed,
+        let delete = self.zk.delete(&self.path).version(stat.version);
+        match txn.op(delete).commit_once().await {
+            Err(error) if error.kind() == ErrorKind::NoNode => Err(removed),
+            Err(error) if error.kind() == ErrorKind::BadVersion => Err(self.foreign_znode()),
             deleted => Ok(deleted.map(drop)?),
         }
     }
 
-    /// Whether the barrier is set. The connected server answers from its own state, which may be
-    /// slightly old.
+    /// Whether the barrier is set. The answer shows each write that has finished before the call.
     ///
     /// # Errors
     /// As [`set`](Self::set).
     pub async fn is_set(&self) -> Result<bool> {
-        Ok(self.zk.exists(&*self.path).await?.is_some())
+        let read = || self.zk.exists(&*self.path).into_future();
+        Ok(read_after_sync(&self.zk, &self.path, read).await?.is_some())
     }
 
     /// Waits until there is no barrier.

@@ -189,6 +189,19 @@ cache! {
     ChildrenCache(CacheScope::Children) -> Snapshot = std::convert::identity
 }
 
+impl ChildrenCache {
+    /// Starts a cache that leaves out the persistent children.
+    pub(crate) fn of_members(zk: &impl AsHandle, path: String) -> Self {
+        let options = CacheOptions::default();
+        Self(ZnodeCache::start(
+            zk.as_handle(),
+            path,
+            CacheScope::Members,
+            options,
+        ))
+    }
+}
+
 cache! {
     /// A local copy of a znode and all znodes below it.
     ///

@@ -470,8 +470,9 @@ impl<'a> CacheUpdater<'a> {
             return self.remove_subtree(path).await;
         };
 
-        if !is_root || self.spec.scope != CacheScope::Children {
-            self.insert(path, node)?;
+        let has_root = !matches!(self.spec.scope, CacheScope::Children | CacheScope::Members);
+        if !is_root || has_root {
+            self.insert(path, node).await?;
         }
         self.on_children_read(path, read.children).await
     }
@@ -516,11 +517,14 @@ impl<'a> CacheUpdater<'a> {
         if node.stat.num_children > 0 && self.spec.follows_children_of(&path) {
             self.mark_outdated(path.clone(), ReadDepth::Tree);
         }
-        self.insert(&path, node)
+        self.insert(&path, node).await
     }
 
     /// Stores a znode. An equal copy stays, so that snapshots keep sharing it.
-    fn insert(&mut self, path: &str, node: Node) -> Result<()> {
+    async fn insert(&mut self, path: &str, node: Node) -> Result<()> {
+        if self.spec.scope == CacheScope::Members && node.stat.ephemeral_owner == 0 {
+            return self.remove_subtree(path).await;
+        }
         let node = CachedNode::new(path, node.data, node.stat);
         if self.nodes.get(path).is_some_and(|known| **known == node) {
             return Ok(());
@@ -579,7 +583,7 @@ impl CacheSpec {
         let below_root = below_root.trim_start_matches('/');
         let is_selected = match self.scope {
             CacheScope::Node => below_root.is_empty(),
-            CacheScope::Children => !below_root.contains('/'),
+            CacheScope::Children | CacheScope::Members => !below_root.contains('/'),
             CacheScope::NodeAndChildren { watched, .. } => ["", watched].contains(&below_root),
             CacheScope::Tree => true,
         };
@@ -592,7 +596,7 @@ impl CacheSpec {
     fn follows_children_of(&self, path: &str) -> bool {
         match self.scope {
             CacheScope::Node | CacheScope::NodeAndChildren { .. } => false,
-            CacheScope::Children => path == self.root,
+            CacheScope::Children | CacheScope::Members => path == self.root,
             CacheScope::Tree => true,
         }
     }
@@ -625,7 +629,9 @@ async fn add_watch(zk: &Handle, spec: &CacheSpec) -> Result<CacheEvents> {
             let (root, child) = try_join(watch.data().into_future(), child.into_future()).await?;
             stream::select(root, child).boxed()
         }
-        CacheScope::Children | CacheScope::Tree => watch.recursive().await?.boxed(),
+        CacheScope::Children | CacheScope::Members | CacheScope::Tree => {
+            watch.recursive().await?.boxed()
+        }
     };
     let events = events.map(|event| Ok(CacheEvent::Watch(event?)));
     Ok(stream::select(disconnects, events).boxed())

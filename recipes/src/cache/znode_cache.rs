@@ -27,6 +27,8 @@ pub(crate) enum CacheScope {
     Node,
     /// Its children, without the znode.
     Children,
+    /// Its ephemeral children, which are the znodes of live clients.
+    Members,
     /// The znode and two of its children. No other znode below it wakes the cache.
     NodeAndChildren {
         /// The cache follows this child.

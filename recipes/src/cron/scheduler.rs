@@ -36,7 +36,7 @@ use crate::fencing_token::FencingToken;
 use crate::guard::term::{EndTermOnDrop, LossPolicy, NodeTerm, Term};
 use crate::handler::metrics::{record_attempt, record_last_success, record_wait};
 use crate::handler::{AttemptEnd, HandlerResult, HandlerTask, JobError, Shutdown};
-use crate::layout::{CRON_ELECTION, child_path};
+use crate::layout::{CRON_ELECTION, RecipeKind, child_path};
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
 use crate::support::attempts::{RetryExt, TaskBackoff};
@@ -95,6 +95,7 @@ where
     let directory = child_path(&job.path, CRON_ELECTION);
     let options = ElectionOptions::default().lock(options);
     let latch = LeaderLatch::with_options(&job.zk, directory, &*job.host, options);
+    let latch = latch.for_recipe(RecipeKind::CronJob);
     let campaign = async {
         // The election must not be created below a znode of somebody else.
         read_status(&job.zk.until_answered(), &job.path).await?;

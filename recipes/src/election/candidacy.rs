@@ -46,7 +46,7 @@ impl Candidacy {
         kind: LockKind,
         options: ElectionOptions,
     ) -> Self {
-        let lock_queue = LockQueue::new(zk, path, options.lock.data(id));
+        let lock_queue = LockQueue::of_lock(zk, path, options.lock.data(id));
         Self {
             lock_queue: lock_queue.for_resource(Resource::Leadership),
             kind,

@@ -30,7 +30,7 @@ use crate::guard::guard;
 use crate::guard::lock_metrics::record_lock_times;
 use crate::guard::term::Term;
 use crate::handler::JobError;
-use crate::layout::LockKind;
+use crate::layout::{LockKind, RecipeKind};
 use crate::lock::lock_queue::{LockQueue, LockWaiter, Participant};
 use crate::support::attempts::{RetryExt, TaskBackoff, wait_or_try_once};
 
@@ -118,6 +118,12 @@ impl LeaderLatch {
         let (path, id) = (path.into(), id.into());
         let candidacy = Candidacy::new(zk.as_handle(), path, id, LockKind::Latch, options);
         Self { candidacy }
+    }
+
+    /// Declares that this is the election of another recipe, whose path is its parent.
+    pub(crate) fn for_recipe(mut self, recipe: RecipeKind) -> Self {
+        self.candidacy.lock_queue = self.candidacy.lock_queue.for_recipe(recipe);
+        self
     }
 
     /// Takes part in the election until the future `shutdown` completes, and runs `handler` each

@@ -9,7 +9,7 @@ use zk_client::{AsHandle, Handle, OneShot};
 
 use crate::error::Result;
 use crate::layout::{ContenderQueue, child_path};
-use crate::lock::lock_queue::{Participant, sort_contenders};
+use crate::lock::lock_queue::{Participant, foreign_contender, sort_contenders};
 use crate::support::attempts::{RetryExt, TaskBackoff, wait_for_event};
 use crate::support::stale_reads::read_after_sync;
 use crate::support::stream::named_stream;
@@ -108,6 +108,9 @@ impl LeaderView {
             if let Some(first) = candidates.first() {
                 let path = child_path(directory, first);
                 if let Some((node, watch)) = zk.get(&path).watched().optional().await? {
+                    if node.stat.ephemeral_owner == 0 {
+                        return Err(foreign_contender(&path));
+                    }
                     return Ok((Some(Participant::new(path, node, true)), watch));
                 }
             } else if let Some((list, watch)) = zk.children(directory).watched().optional().await? {

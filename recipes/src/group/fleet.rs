@@ -13,7 +13,6 @@
 //! log, so that agents that leave together rarely conflict.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,7 +27,7 @@ use super::PersistentNode;
 use crate::cache::{CachedNode, Change, ChildrenCache, Snapshot};
 use crate::error::{Error, Result};
 use crate::guard::held_nodes::delete_owned_node;
-use crate::layout::child_path;
+use crate::layout::{FLEET_AGENTS, FLEET_EXIT_LOGS, child_path, is_exit_log, parse_exit_line};
 use crate::support::arguments::{DURATION_MAX, check_path};
 use crate::support::attempts::{RetryExt, until_session_ends};
 use crate::support::clock::now;
@@ -121,7 +120,7 @@ impl Fleet {
     /// Follows the agents that are online and their states.
     #[must_use]
     pub fn agents(&self) -> ChildrenCache {
-        ChildrenCache::new(&self.zk, self.agents_path())
+        ChildrenCache::of_members(&self.zk, self.agents_path())
     }
 
     /// Returns the events of the agents as a stream. It begins with the agents that are already
@@ -147,12 +146,12 @@ impl Fleet {
             // An invalid path stays as it is, so that the error names it.
             return self.path.clone();
         }
-        child_path(&self.path, "agents")
+        child_path(&self.path, FLEET_AGENTS)
     }
 
     fn exit_log_path(&self, id: &str) -> String {
         let number = id.bytes().map(usize::from).sum::<usize>() % EXIT_LOG_COUNT;
-        child_path(&self.path, &format!("left/{number}"))
+        child_path(&self.path, &format!("{FLEET_EXIT_LOGS}/{number}"))
     }
 
     /// Reads whether the agent of a deleted znode has left on purpose.
@@ -170,15 +169,6 @@ impl Fleet {
         let mut exits = log.lines().filter_map(parse_exit_line);
         Ok(exits.any(|(czxids, id)| id == agent.name() && czxids.contains(&agent.stat().czxid.0)))
     }
-}
-
-/// Returns the czxids and the id in a line of an exit log.
-fn parse_exit_line(line: &str) -> Option<(RangeInclusive<i64>, &str)> {
-    let (first, rest) = line.split_once(' ')?;
-    let (last, id) = rest.split_once(' ')?;
-    let first = i64::from_str_radix(first, 16).ok()?;
-    let last = i64::from_str_radix(last, 16).ok()?;
-    Some((first..=last, id))
 }
 
 /// Adds a line at the top of an exit log, and drops the oldest lines that no longer fit.
@@ -240,7 +230,8 @@ impl Agent {
     /// the agent counts as failed.
     ///
     /// # Errors
-    /// As [`PersistentNode::leave`].
+    /// As [`PersistentNode::leave`]. [`Error::ForeignZnode`] if the exit log has other data. The
+    /// agent is then offline, and counts as failed.
     ///
     /// # Cancel safety
     /// If you drop the future, the agent is offline and may count as failed.
@@ -255,10 +246,16 @@ impl Agent {
             node.stat().czxid.0,
             self.id
         );
-        let log = ValueNode::new(&node.session().until_answered(), self.exit_log_path);
+        let log = ValueNode::new(&node.session().until_answered(), &self.exit_log_path);
         let add_line = log.update(|log| {
             let old_lines: &[u8] = log.map_or(&[], |log| &log.data);
-            Result::<_>::Ok((Some(prepend_exit_line(&line, old_lines)), ()))
+            if !is_exit_log(old_lines) {
+                return Err(Error::ForeignZnode {
+                    path: self.exit_log_path.clone(),
+                    expected: "the exit log of a fleet",
+                });
+            }
+            Ok((Some(prepend_exit_line(&line, old_lines)), ()))
         });
         let logged = until_session_ends(node.session(), add_line).await;
 

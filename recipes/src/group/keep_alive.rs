@@ -398,8 +398,8 @@ impl KeepAliveTask {
                 return Ok(());
             }
             _ if !is_first => return Err(Error::Replaced { path }),
-            // Never delete a persistent znode with data: no owner would recreate it.
-            _ if owner.0 == 0 && stat.data_length > 0 => return Err(error.into()),
+            // Never delete a persistent znode: no owner would recreate it.
+            _ if owner.0 == 0 => return Err(error.into()),
             _ => info!(path, %owner, "replacing another client's znode"),
         }
         delete_unless_newer(session, &path, stat.czxid).await

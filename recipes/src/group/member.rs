@@ -52,9 +52,9 @@ impl Group {
         PersistentNode::join(&self.zk, &self.path, id, data)
     }
 
-    /// Follows the members of the group.
+    /// Follows the members of the group. A persistent child is no member.
     #[must_use]
     pub fn members(&self) -> ChildrenCache {
-        ChildrenCache::new(&self.zk, &*self.path)
+        ChildrenCache::of_members(&self.zk, self.path.clone())
     }
 }

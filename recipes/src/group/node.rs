@@ -51,8 +51,7 @@ options! {
 /// a replaced process is visible only for a moment, even if that process has crashed since. Only a
 /// registered instance of a service accepts [changes from other clients](crate::Registry::update).
 ///
-/// A persistent znode with data is never replaced. [`ready`](Self::ready) reports `NodeExists`
-/// instead.
+/// A persistent znode is never replaced. [`ready`](Self::ready) reports `NodeExists` instead.
 ///
 /// # Failures
 /// If an ACL or a quota refuses a write, the task logs a warning and retries. Meanwhile

@@ -8,25 +8,22 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::try_join3;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 use zk_client::__private::LeafKind;
-use zk_client::ops::Create;
-use zk_client::{AsHandle, ErrorKind, Handle, IntoData, Parents, RetryPolicy};
-use zk_proto::TTL_MS_MAX;
+use zk_client::{AsHandle, ErrorKind, Handle, IntoData, Node, RetryPolicy};
+use zk_proto::path::parent_of;
+use zk_proto::{EphemeralOwner, TTL_MS_MAX};
 
 use super::PersistentNode;
-use crate::error::{Error, Result};
-use crate::layout::child_path;
+use crate::error::{Error, Result, is_write_conflict};
+use crate::layout::{TTL_CHILD, child_path, is_ttl_child};
 use crate::support::arguments::{check_deletable_path, invalid_argument};
 use crate::support::attempts::{Attempt, RetryExt, TaskBackoff, repeat};
 use crate::support::clock::now;
-
-/// The name of a child. Servers do not delete a znode that has children, so the child keeps its
-/// parent alive. Writing to the child does not trigger the watches on the parent.
-const KEEP_ALIVE_CHILD: &str = "touch";
 
 /// A znode that exists while this value exists, and for a limited time after that. It does not
 /// depend on a session, so it also survives outages that are longer than the session timeout.
@@ -54,8 +51,9 @@ const KEEP_ALIVE_CHILD: &str = "touch";
 /// missing. After you drop this value, the servers delete the znode some time after its last
 /// renewal. The znode has no owner, so the task does not undo the writes of other clients.
 ///
-/// Use a path that nothing else uses. A client cannot see whether a znode has a TTL, so a
-/// persistent znode at that path gets the data, and is never deleted.
+/// Apache's server does not show whether a znode has a TTL, so there the child `touch` shows it.
+/// That child expires up to a minute before the znode. Meanwhile, only a call with the same data
+/// takes the znode over.
 ///
 /// # Permissions
 /// The client needs CREATE on the parent, even if the znode exists.
@@ -89,13 +87,13 @@ enum KeepAliveMethod {
 }
 
 impl TtlNode {
-    /// Creates the znode. If it exists, this replaces its data, and a persistent znode stays
-    /// persistent.
+    /// Creates the znode. If an earlier owner has left it, this replaces its data.
     ///
     /// # Errors
     /// [`Error::Client`] if a server refuses the znode. Its kind is
     /// [`ErrorKind::Unimplemented`](zk_client::ErrorKind::Unimplemented) if the server does not
     /// support such znodes. [`Error::InvalidArgument`] unless `ttl` is from 1 ms to 34 years.
+    /// [`Error::ForeignZnode`] if a znode without a TTL is at that path.
     pub async fn create(
         zk: &impl AsHandle,
         path: impl Into<String>,
@@ -214,7 +212,7 @@ impl TtlRenewer {
     }
 
     async fn renew(&self) -> Result<()> {
-        let child = child_path(&self.path, KEEP_ALIVE_CHILD);
+        let child = child_path(&self.path, TTL_CHILD);
         match self.zk.set(child, "").await {
             Ok(_) => Ok(()),
             Err(error) if error.kind() == ErrorKind::NoNode => self.create().await,
@@ -227,46 +225,77 @@ impl TtlRenewer {
             match self.write_node_and_child().await {
                 Ok(()) => Ok(Attempt::Done(())),
                 // The servers can delete an expired znode between two requests.
-                Err(error) if error.kind() == ErrorKind::NoNode => Ok(Attempt::Conflict),
-                Err(error) => Err(error.into()),
+                Err(Error::Client(error)) if is_write_conflict(&error) => Ok(Attempt::Conflict),
+                Err(error) => Err(error),
             }
         })
         .await
     }
 
-    async fn write_node_and_child(&self) -> zk_client::Result<()> {
-        let create = self.zk.create(&self.path, self.data.clone()).ttl(self.ttl);
-        let create = create.parents(Parents::Persistent);
-        self.create_or_set(create, &self.path, self.data.clone())
-            .await?;
+    async fn write_node_and_child(&self) -> Result<()> {
+        let zk = &self.zk;
+        let child = child_path(&self.path, TTL_CHILD);
+        let acl = zk.read_leaf_acl(&self.path, LeafKind::Member).await?;
+        let create_child = zk.create(&child, "").acl(&*acl).ttl(self.ttl);
+        // The child shows what the znode is, so one transaction creates both.
+        let create = zk.create(&self.path, self.data.clone()).ttl(self.ttl);
+        let Err(error) = zk.txn().op(create).op(create_child.clone()).await else {
+            return Ok(());
+        };
+        if error.kind() == ErrorKind::NoNode {
+            zk.ensure(parent_of(&self.path)).await?;
+        }
+        if error.kind() != ErrorKind::NodeExists {
+            return Err(error.into());
+        }
+
+        let (node, old_child) = self.read_earlier_node().await?;
+        let set = zk.set(&self.path, self.data.clone());
+        let txn = zk.txn().op(set.version(node.stat.version));
+        if old_child.is_none() {
+            txn.op(create_child).await?;
+            return Ok(());
+        }
         // A znode keeps its first TTL. If an earlier version of the program created the child with
         // a shorter TTL, the child could expire between two renewals. So replace it if the ACL
         // allows that.
-        let child = child_path(&self.path, KEEP_ALIVE_CHILD);
-        let acl = self.zk.read_leaf_acl(&self.path, LeafKind::Member).await?;
-        let create = self.zk.create(&child, "").acl(&*acl).ttl(self.ttl);
-        match self.zk.txn().delete(&child).op(create.clone()).await {
-            Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NoAuth) => {
-                self.create_or_set(create, &child, Bytes::new()).await
-            }
-            replaced => replaced.map(drop),
-        }
+        match txn.clone().delete(&child).op(create_child).await {
+            Err(error) if error.kind() == ErrorKind::NoAuth => txn.set(&child, "").await?,
+            replaced => replaced?,
+        };
+        Ok(())
     }
 
-    async fn create_or_set(
-        &self,
-        create: Create,
-        path: &str,
-        data: Bytes,
-    ) -> zk_client::Result<()> {
-        match create.await {
-            Ok(_) => Ok(()),
-            Err(error) if error.kind() == ErrorKind::NodeExists => {
-                self.zk.set(path, data).await?;
-                Ok(())
+    /// Reads the znode and its child. Fails unless an earlier owner has left them.
+    async fn read_earlier_node(&self) -> Result<(Node, Option<Node>)> {
+        let child_path = child_path(&self.path, TTL_CHILD);
+        let ((_, owner), node, child) = try_join3(
+            self.zk.child_pages(&self.path).names_and_owner(),
+            self.zk.get(&self.path).into_future(),
+            self.zk.get(&child_path).into_future().optional(),
+        )
+        .await?;
+        let has_ttl = match owner {
+            Some(owner) => matches!(owner, EphemeralOwner::Ttl(_)),
+            None if child.is_some() => true,
+            // The child has expired, or never existed. The same data replaces nothing.
+            None => {
+                node.stat.cversion != 0 && node.stat.num_children == 0 && node.data == self.data
             }
-            Err(error) => Err(error),
+        };
+        if !has_ttl {
+            return Err(Error::ForeignZnode {
+                path: self.path.clone(),
+                expected: "a znode with a TTL",
+            });
         }
+        if child.as_ref().is_some_and(|child| !is_ttl_child(child)) {
+            return Err(Error::ForeignZnode {
+                path: child_path,
+                expected: "the empty child that renews a znode with a TTL",
+            });
+        }
+        Ok((node, child))
     }
 }
 

@@ -118,8 +118,7 @@ fn parse_meta(meta: &RawValue) -> JobMeta {
 const EXPECTED_DOCUMENT: &str = "expected a JSON object with the field args";
 
 /// Whether the data of a znode is a job.
-#[must_use]
-pub fn is_job_document(data: &[u8]) -> bool {
+fn is_job_document(data: &[u8]) -> bool {
     JobDocument::parse(data).is_ok()
 }
 

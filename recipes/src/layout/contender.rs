@@ -22,10 +22,7 @@ use std::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
 
-use super::MANY_PERMITS_PREFIX;
-
-/// The name of the record that kazoo's leases keep next to their lock.
-pub(crate) const LEASE_HOLDER: &str = "lease_holder";
+use super::{LEASE_HOLDER, MANY_PERMITS_PREFIX};
 
 /// The library whose names the contenders use. All clients of a lock or election must use the same
 /// layout, because kazoo ignores the names of Curator, and Curator sorts those of kazoo in the
@@ -182,9 +179,28 @@ impl<'a> Contender<'a> {
     }
 }
 
+/// Whether any library gives such names to its contenders.
+#[must_use]
+pub fn is_contender_name(name: &str) -> bool {
+    Contender::parse(name).is_some()
+}
+
+/// Returns the rest of a name that begins with the protection of Curator and of this crate.
+pub(super) fn strip_own_protection(name: &str) -> Option<&str> {
+    match split_protection_uuid(name) {
+        (Family::Curator, label) if label.len() < name.len() => Some(label),
+        _ => None,
+    }
+}
+
+/// Whether a text is a UUID without hyphens, as kazoo writes it.
+pub(super) fn is_hex_uuid(text: &str) -> bool {
+    text.len() == 32 && text.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
 /// Splits off the number that the server appended with Java's `%010d`. It has 10 characters, or 11
 /// if it is negative and has ten digits.
-fn split_sequence(name: &str, length: usize) -> Option<(&str, i32)> {
+pub(super) fn split_sequence(name: &str, length: usize) -> Option<(&str, i32)> {
     let (head, digits) = name.split_at_checked(name.len().checked_sub(length)?)?;
     let seq = digits.parse::<i32>().ok()?;
     // The usual case needs no allocation.

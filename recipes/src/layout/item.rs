@@ -20,14 +20,29 @@ use zk_client::{Node, Stat};
 use super::is_reserved_name;
 
 /// The claims of a queue are in the directory that has the queue's path and this suffix.
-pub(crate) const CLAIMS_SUFFIX: &str = "-claims";
+pub const CLAIMS_SUFFIX: &str = "-claims";
 
 /// The child of a queue that has its claims, if the ACLs or the chroot allow nothing else.
-pub(crate) const INNER_CLAIMS: &str = ".zk-claims";
+pub const INNER_CLAIMS: &str = ".zk-claims";
 
-/// The children of kazoo's `LockingQueue` that have its items and its claims.
-pub(crate) const KAZOO_ITEMS: &str = "entries";
-pub(crate) const KAZOO_CLAIMS: &str = "taken";
+/// The child of kazoo's `LockingQueue` that has its items.
+pub const KAZOO_ITEMS: &str = "entries";
+/// The child of kazoo's `LockingQueue` that has its claims.
+pub const KAZOO_CLAIMS: &str = "taken";
+
+/// One format for each form of names.
+pub const QUEUE_FORMATS: [QueueFormat; 3] = [
+    QueueFormat::Curator,
+    QueueFormat::Simple,
+    QueueFormat::Kazoo,
+];
+
+/// Whether any format gives this name to an item, and so to its claim.
+pub(super) fn is_item_name(name: &str) -> bool {
+    QUEUE_FORMATS
+        .iter()
+        .any(|format| format.parse(name).is_some())
+}
 
 /// Whether a znode is of the kind of an item or a job.
 pub(crate) const fn is_item_kind(stat: &Stat) -> bool {
@@ -41,12 +56,7 @@ pub(crate) const fn is_claim_kind(stat: &Stat) -> bool {
 
 /// Whether a directory of claims can have a child with this name.
 pub(crate) fn fits_among_claims(name: &str) -> bool {
-    let formats = [
-        QueueFormat::Curator,
-        QueueFormat::Simple,
-        QueueFormat::Kazoo,
-    ];
-    is_reserved_name(name) || formats.iter().any(|format| format.parse(name).is_some())
+    is_reserved_name(name) || is_item_name(name)
 }
 
 /// The format of the names and the data of a queue's items. `QueueOptions::format` sets it, and a

@@ -8,8 +8,8 @@ use std::ops::Range;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::Value;
 use serde_json::value::RawValue;
+use serde_json::{Map, Value};
 use zk_client::__private::decode_json;
 use zk_client::CodecError;
 
@@ -22,6 +22,11 @@ pub(crate) fn read_variant_or_default<'de, D: Deserializer<'de>, T: DeserializeO
 ) -> Result<T, D::Error> {
     let variant = Value::deserialize(json)?;
     Ok(T::deserialize(variant).unwrap_or_default())
+}
+
+/// Returns `None` if the data is no JSON object.
+pub(super) fn parse_object(data: &[u8]) -> Option<Map<String, Value>> {
+    decode_json(data).ok()
 }
 
 /// Sets the fields of `changes` in a JSON object.

@@ -27,27 +27,31 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::join;
 use futures::stream::SelectAll;
 use tracing::{Instrument, Span, debug_span, warn};
 use zk_client::__private::{LeafKind, PageNames};
 use zk_client::ops::{Create, CreateOwned, Pending};
 use zk_client::{Acl, ErrorKind, Handle, Lease, Node, OwnedNode, SessionRef, Txn, Zxid};
-use zk_proto::path::split;
+use zk_proto::path::{parent_of, split};
 
 use crate::error::{Error, Result};
 use crate::fencing_token::FencingToken;
 use crate::guard::held_nodes::{HeldNodes, delete_owned_node};
 use crate::layout::{
-    Contender, ContenderQueue, Layout, LockKind, Position, child_path, is_reserved_name,
+    ChildKind, ChildList, Contender, ContenderQueue, Layout, LockKind, Position, RecipeKind,
+    child_path, is_contender_name, is_reserved_name, list_or_empty, read_child_kind,
 };
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
-use crate::support::arguments::check_path;
+use crate::support::arguments::{check_path, invalid_argument};
 use crate::support::attempts::{
     Attempt, RetryExt, in_session, repeat, wait_for_event, while_connected,
 };
-use crate::support::clock::now;
+use crate::support::clock::{from_unix_ms, now};
+use crate::support::other_recipes::refuse_other_holders;
 use crate::support::parents::ParentRule;
+use crate::support::stale_reads::read_after_sync;
 
 /// A client that holds a lock, leads an election, or waits.
 ///
@@ -93,6 +97,8 @@ pub(crate) struct LockQueue {
     pub(crate) options: LockOptions,
     resource: Resource,
     parents: ParentRule,
+    /// The recipe whose path the first contender holds, if it holds a path as a whole.
+    recipe: Option<RecipeKind>,
 }
 
 impl LockQueue {
@@ -103,7 +109,20 @@ impl LockQueue {
             parents: options.parent_rule(1),
             options,
             resource: Resource::Lock,
+            recipe: None,
         }
+    }
+
+    /// Returns the queue of a lock or an election that an application has placed at `path`.
+    pub(crate) fn of_lock(zk: &Handle, path: impl Into<String>, options: LockOptions) -> Self {
+        Self::new(zk, path, options).for_recipe(RecipeKind::Lock)
+    }
+
+    /// Makes the first contender fail while a client of another recipe holds the recipe's path. For
+    /// any recipe other than a lock, that path is the parent of the directory.
+    pub(crate) const fn for_recipe(mut self, recipe: RecipeKind) -> Self {
+        self.recipe = Some(recipe);
+        self
     }
 
     /// Declares that the directory is this many levels below the recipe's own path.
@@ -153,8 +172,12 @@ impl LockQueue {
                 match waiter.read_confirmed_position().await? {
                     WaiterPosition::NodeDeleted => {}
                     WaiterPosition::First => return Ok(Some(waiter.into_held_nodes())),
-                    WaiterPosition::Behind(_) => {
-                        delete_owned_node(waiter.node).await?;
+                    WaiterPosition::Behind(path) => {
+                        let session = waiter.node.session().clone();
+                        let check = check_contender(&session, &path);
+                        let (deleted, checked) = join(delete_owned_node(waiter.node), check).await;
+                        deleted?;
+                        checked?;
                         return Ok(None);
                     }
                 }
@@ -163,17 +186,35 @@ impl LockQueue {
         while_connected(&self.zk, attempts).await
     }
 
-    /// Returns all contenders in order.
+    /// Returns all contenders in order, after all finished writes.
     pub(crate) async fn participants(&self) -> Result<Vec<Participant>> {
-        let zk = self.zk.retrying();
-        let children = zk.children(&self.directory).optional().await?;
-        let names = children.map(|children| children.names).unwrap_or_default();
-        let queue = sort_contenders(&zk, &self.directory, &names).await?;
+        let names = self.list_synced_children().await?;
+        self.read_contenders(&names).await
+    }
+
+    /// Like [`participants`](Self::participants), for a caller that needs no sync.
+    pub(crate) async fn read_queue(&self) -> Result<Vec<Participant>> {
+        let children = self.zk.retrying().children(&self.directory).optional();
+        let names = children.await?.map(|children| children.names);
+        self.read_contenders(&names.unwrap_or_default()).await
+    }
+
+    async fn read_contenders(&self, names: &[String]) -> Result<Vec<Participant>> {
+        let queue = sort_contenders(&self.zk.retrying(), &self.directory, names).await?;
         let names = queue.contenders().iter().map(Contender::name);
         self.read_participants(names, queue.readers().max(1)).await
     }
 
-    /// Reads the znodes with these names. The first `holders` of them hold the lock.
+    /// Returns the names of the directory's children after all finished writes.
+    pub(crate) async fn list_synced_children(&self) -> Result<Vec<String>> {
+        let zk = self.zk.retrying();
+        let list = || zk.children(&self.directory).into_future().optional();
+        let children = read_after_sync(&zk, &self.directory, list).await?;
+        Ok(children.map(|children| children.names).unwrap_or_default())
+    }
+
+    /// Reads the znodes with these names. The first `holders` of them hold the lock. A persistent
+    /// znode is no participant.
     pub(crate) async fn read_participants<'a>(
         &self,
         names: impl Iterator<Item = &'a str>,
@@ -190,7 +231,7 @@ impl LockQueue {
 
         let mut participants = Vec::new();
         for (index, (path, read)) in reads.into_iter().enumerate() {
-            if let Some(node) = read.await? {
+            if let Some(node) = read.await?.filter(|node| node.stat.ephemeral_owner != 0) {
                 participants.push(Participant::new(path, node, index < holders));
             }
         }
@@ -222,7 +263,10 @@ impl LockQueue {
 
     /// Joins the queue with a name that ends with the label of a kind.
     pub(crate) async fn enqueue_as(&self, name: &str) -> Result<LockWaiter<'_>> {
-        check_path(&self.directory)?;
+        match self.recipe {
+            Some(RecipeKind::Lock) => check_lock_path(&self.directory)?,
+            _ => check_path(&self.directory)?,
+        }
         in_session(&self.zk, |session| self.enqueue_in(session, name)).await
     }
 
@@ -327,6 +371,18 @@ impl LockQueue {
     }
 }
 
+/// Checks the path of a lock, an election or a semaphore. Its missing parents become persistent
+/// znodes, and one with the name of a contender would block a lock above it for ever.
+pub(crate) fn check_lock_path(path: &str) -> Result<()> {
+    check_path(path)?;
+    if parent_of(path).split('/').any(is_contender_name) {
+        let expected = "a path whose parents do not have the name of a lock's contender; \
+                        escape_name makes one name of a key with slashes";
+        return Err(invalid_argument("path", path, expected));
+    }
+    Ok(())
+}
+
 /// Creates a znode together with `fence`, a transaction that needs a znode of this client. Returns
 /// `None` if that znode is gone.
 pub(crate) async fn create_if_held(
@@ -381,10 +437,21 @@ pub(crate) async fn wait_for_removal(zk: &Handle, path: &str) -> Result<()> {
 
 /// Like [`wait_for_removal`], for a contender. Its creator may have been unable to give this client
 /// the permission to read it. The list of the directory still shows it.
+///
+/// Fails if the znode is persistent, because no client would ever remove it.
 pub(crate) async fn wait_for_contender(zk: &Handle, path: &str) -> Result<()> {
-    let (directory, name) = match (wait_for_removal(zk, path).await, split(path)) {
-        (Err(error), Some(parts)) if error.kind() == Some(&ErrorKind::NoAuth) => parts,
-        (waited, _) => return waited,
+    let read = zk.until_answered().get(path).watched().optional();
+    let (directory, name) = match (read.await, split(path)) {
+        (Ok(None), _) => return Ok(()),
+        (Ok(Some((node, _))), _) if node.stat.ephemeral_owner == 0 => {
+            return Err(foreign_contender(path));
+        }
+        (Ok(Some((_, watch))), _) => {
+            wait_for_event(watch).await;
+            return Ok(());
+        }
+        (Err(error), Some(parts)) if error.kind() == ErrorKind::NoAuth => parts,
+        (Err(error), _) => return Err(error.into()),
     };
     let list = zk.until_answered().children(directory).watched();
     if let Some((children, watch)) = list.optional().await?
@@ -393,6 +460,25 @@ pub(crate) async fn wait_for_contender(zk: &Handle, path: &str) -> Result<()> {
         wait_for_event(watch).await;
     }
     Ok(())
+}
+
+/// Like [`wait_for_contender`], without the wait.
+async fn check_contender(session: &SessionRef, path: &str) -> Result<()> {
+    let Some((directory, name)) = split(path) else {
+        return Ok(());
+    };
+    match read_child_kind(&session.until_answered(), directory, name).await {
+        Ok(ChildKind::Persistent) => Err(foreign_contender(path)),
+        Err(error) if session.end().is_none() => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn foreign_contender(path: &str) -> Error {
+    Error::ForeignZnode {
+        path: path.to_owned(),
+        expected: "the ephemeral znode of a contender",
+    }
 }
 
 /// Waits until `is_met` returns `true`. Calls it again after each change of the children of
@@ -585,10 +671,37 @@ impl<'a> LockWaiter<'a> {
         }
         self.warn_about_unsafe_order(&queue);
         Ok(match queue.position(self.node.created().name()) {
-            Position::First => WaiterPosition::First,
+            Position::First => {
+                self.refuse_other_holders(names).await?;
+                WaiterPosition::First
+            }
             Position::Behind(before) => WaiterPosition::Behind(child_path(directory, before)),
             Position::Absent => WaiterPosition::NodeDeleted,
         })
+    }
+
+    /// `names` are the children of the directory, which the client has listed after its create.
+    async fn refuse_other_holders(&self, names: &[String]) -> Result<()> {
+        let zk: &Handle = self.node.session();
+        let directory = &*self.lock_queue.directory;
+        let (recipe, path, children) = match self.lock_queue.recipe {
+            None => return Ok(()),
+            Some(RecipeKind::Lock) => {
+                let others = names.iter().filter(|name| !is_contender_name(name));
+                let others = Vec::from_iter(others.cloned());
+                if others.is_empty() {
+                    return Ok(());
+                }
+                (RecipeKind::Lock, directory, ChildList::from(others))
+            }
+            Some(recipe) => {
+                let path = parent_of(directory);
+                (recipe, path, Box::pin(list_or_empty(&zk, path)).await?)
+            }
+        };
+        let time = from_unix_ms(self.node.stat().ctime);
+        // This is a large future, which most locks do not need.
+        Box::pin(refuse_other_holders(zk, path, &children, &[recipe], time)).await
     }
 
     /// Returns the list that was requested in advance. Returns `None` if it lacks

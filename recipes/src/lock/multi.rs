@@ -60,7 +60,7 @@ impl MultiLock {
         let paths: BTreeSet<String> = paths.into_iter().map(P::into).collect();
         let lock_queues = paths
             .into_iter()
-            .map(move |path| LockQueue::new(zk.as_handle(), path, options.clone()));
+            .map(move |path| LockQueue::of_lock(zk.as_handle(), path, options.clone()));
         Self(lock_queues.collect())
     }
 

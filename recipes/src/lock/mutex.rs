@@ -54,7 +54,8 @@ use crate::support::attempts::wait_or_try_once;
 /// ```
 ///
 /// The client creates a missing `<path>` as a container, which the servers delete once it is empty.
-/// Its missing parents are persistent. [`LockOptions::parents`] changes that.
+/// The servers would delete its data with it, so its ACL lacks WRITE. Its missing parents are
+/// persistent. [`LockOptions::parents`] changes that.
 ///
 /// # Cost
 /// Taking a free lock is one write and one round trip, and so is its release. A release wakes only
@@ -98,7 +99,7 @@ impl Mutex {
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(zk: &impl AsHandle, path: impl Into<String>, options: LockOptions) -> Self {
-        Self(LockQueue::new(zk.as_handle(), path, options))
+        Self(LockQueue::of_lock(zk.as_handle(), path, options))
     }
 
     /// Waits for the lock. A free lock takes one round trip.
@@ -108,6 +109,13 @@ impl Mutex {
     /// server refuses a request permanently. The wait continues after a lost connection and after
     /// an expired session of a client. It also continues if another client deletes the directory or
     /// this client's znode.
+    ///
+    /// [`Error::OtherRecipe`](crate::Error::OtherRecipe) if a client holds the same path as a
+    /// semaphore, a time lease or a scheduled job.
+    /// [`Error::ForeignZnode`](crate::Error::ForeignZnode) if the client would wait for a
+    /// persistent znode with the name of a contender.
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) if a parent of the path has such a
+    /// name.
     ///
     /// # Cancel safety
     /// If you drop the future, the client leaves the queue and deletes its znode.

@@ -76,7 +76,7 @@ impl RwLock {
     /// Like [`new`](Self::new), with options.
     #[must_use]
     pub fn with_options(zk: &impl AsHandle, path: impl Into<String>, options: LockOptions) -> Self {
-        Self(LockQueue::new(zk.as_handle(), path, options))
+        Self(LockQueue::of_lock(zk.as_handle(), path, options))
     }
 
     /// Waits until no writer holds the lock or waits before this client.

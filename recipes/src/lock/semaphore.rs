@@ -14,55 +14,30 @@
 //! left the queue, so its leases existed when Z counted. So Z has counted all these holders,
 //! and has found room for itself. Curator and kazoo also create a lease before they leave the
 //! queue, and they count only when they are first. The argument thus covers them too.
+//! [`LeaseCounter`] extends it to clients with different limits.
 
 use std::time::Duration;
 
-use futures::future::{join, join3, select_all, try_join, try_join_all};
-use serde::{Deserialize, Serialize};
+use futures::future::{join, select_all, try_join, try_join_all};
 use tracing::Instrument;
 use zk_client::__private::AclRule;
-use zk_client::{AsHandle, Handle, OneShot, OwnedNode, Zxid};
+use zk_client::{AsHandle, Handle, OwnedNode};
 
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::guard::guard;
 use crate::guard::held_nodes::{HeldNodes, delete_owned_node};
 use crate::guard::lock_metrics::record_lock_times;
-use crate::layout::{
-    ContenderQueue, LEASE_PREFIX, LockKind, MANY_PERMITS_PREFIX, SemaphoreDirectories,
-    is_reserved_name,
-};
-use crate::lock::kazoo_semaphore::has_kazoo_clients;
+use crate::layout::{ContenderQueue, LockKind, MANY_PERMITS_PREFIX, SemaphoreDirectories};
 use crate::lock::lock_queue::{
-    LockQueue, LockWaiter, Participant, WaiterPosition, create_if_held, list_children,
-    sort_contenders,
+    LockQueue, LockWaiter, Participant, WaiterPosition, check_lock_path, create_if_held,
+    list_children, sort_contenders,
 };
 use crate::lock::options::LockOptions;
+use crate::lock::semaphore_leases::{FreePermits, LeaseCounter};
+use crate::lock::semaphore_limit::{Limit, Watching};
 use crate::resource::Resource;
-use crate::support::arguments::{check_path, invalid_argument};
+use crate::support::arguments::invalid_argument;
 use crate::support::attempts::{RetryExt, wait_for_event, wait_or_try_once, while_connected};
-
-/// Where the number of permits of a [`Semaphore`] is defined.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum Limit {
-    /// This number. All clients must use the same number. While they differ, for example during a
-    /// rolling deployment, the highest one applies.
-    Fixed(u32),
-    /// The data of the semaphore's own znode contains the number as text, such as `5`. kazoo stores
-    /// it there. Create that znode before the first call. When the number changes, all clients use
-    /// the new one.
-    Stored,
-    /// The znode at this path contains the number in four bytes, as Curator's `SharedCount` writes
-    /// it. When the number changes, all clients use the new one.
-    Shared(String),
-}
-
-impl From<u32> for Limit {
-    fn from(limit: u32) -> Self {
-        Self::Fixed(limit)
-    }
-}
 
 /// A semaphore. At most as many clients as its limit have a permit at the same time. The order of
 /// the clients is not strict: a client can overtake earlier ones if enough permits remain for them
@@ -90,8 +65,8 @@ impl From<u32> for Limit {
 ///
 /// # Znodes
 /// ```text
-/// <path>/locks/_c_<uuid>-lock-<sequence>      a client that waits
-/// <path>/leases/_c_<uuid>-lease-<sequence>    a permit that is taken
+/// <path>/locks/_c_<uuid>-lock-<sequence>              a client that waits
+/// <path>/leases/_c_<uuid>-limit5-lease-<sequence>     a permit, with the limit of its holder
 /// ```
 ///
 /// # Cost
@@ -100,8 +75,9 @@ impl From<u32> for Limit {
 ///
 /// A client does not wait for the earlier ones if there are enough free permits for the whole
 /// queue. It checks that when it arrives, and again when its predecessor leaves. For this check it
-/// lists the queue, but only counts the holders. It does wait for its turn if an earlier client
-/// needs several permits, or if more than 1,024 clients wait.
+/// lists the queue. With `zk-server`, it lists only the holders that have another limit. It does
+/// wait for its turn if an earlier client needs several permits, or if more than 1,024 clients
+/// wait.
 ///
 /// While all permits are taken, only the first waiting client lists and watches the holders. Each
 /// other client watches its predecessor, as for a lock.
@@ -111,16 +87,15 @@ impl From<u32> for Limit {
 /// [`Layout::Kazoo`](crate::Layout::Kazoo), it is compatible with kazoo's `Semaphore` instead. The
 /// two layouts keep their permits in different directories. If clients mix them, each layout gives
 /// out the whole limit. So unless you have chosen a layout, a call fails with
-/// [`Error::OtherLayout`] while a client with kazoo's layout has a permit or waits for one. That
-/// check costs two more reads, but no round trip.
+/// [`Error::OtherLayout`](crate::Error::OtherLayout) while a client with kazoo's layout has a
+/// permit or waits for one.
 #[derive(Debug, Clone)]
 pub struct Semaphore {
     /// The clients that wait for permits.
     queue: LockQueue,
     /// The taken permits. Their order has no meaning.
     leases: LockQueue,
-    limit: Limit,
-    path: String,
+    counter: LeaseCounter,
 }
 
 impl Semaphore {
@@ -145,18 +120,17 @@ impl Semaphore {
             SemaphoreDirectories::new(&path, options.effective_layout());
         let leases = LockQueue::new(zk, leases, options.clone()).at_depth(1);
         Self {
+            counter: LeaseCounter::new(path, limit.into(), options.layout),
             queue: LockQueue::new(zk, queue, options).at_depth(1),
             leases: leases.for_resource(Resource::Permit),
-            limit: limit.into(),
-            path,
         }
     }
 
     /// Waits for a permit.
     ///
     /// # Errors
-    /// [`Error::InvalidLimit`] if the znode that [`Limit`] names contains no valid limit. Otherwise
-    /// as [`Mutex::lock`](crate::Mutex::lock).
+    /// [`Error::InvalidLimit`](crate::Error::InvalidLimit) if the znode that [`Limit`] names
+    /// contains no valid limit. Otherwise as [`Mutex::lock`](crate::Mutex::lock).
     ///
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
@@ -168,8 +142,8 @@ impl Semaphore {
     /// in a znode is below `count`, this waits until it is raised.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if `count` is zero or above a fixed limit. Otherwise as
-    /// [`acquire`](Self::acquire).
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) if `count` is zero or above a
+    /// fixed limit. Otherwise as [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
@@ -197,7 +171,7 @@ impl Semaphore {
     /// Takes a permit if one is free and no earlier client needs it. Otherwise returns `None`.
     ///
     /// # Errors
-    /// [`Error::NotConnected`] without a connection. Otherwise as
+    /// [`Error::NotConnected`](crate::Error::NotConnected) without a connection. Otherwise as
     /// [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
@@ -224,8 +198,8 @@ impl Semaphore {
     /// With a timeout of zero, this tries once.
     ///
     /// # Errors
-    /// [`Error::NotConnected`] if the time passes and the client has no connection.
-    /// Otherwise as [`acquire`](Self::acquire).
+    /// [`Error::NotConnected`](crate::Error::NotConnected) if the time passes and the client has no
+    /// connection. Otherwise as [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
@@ -239,7 +213,9 @@ impl Semaphore {
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn participants(&self) -> Result<Vec<Participant>> {
-        let names = list_children(&self.leases.zk, &self.leases.directory).await?;
+        let names = self.leases.list_synced_children().await?;
+        let zk = self.leases.zk.retrying();
+        let names = self.counter.select_leases(&zk, names).await?;
         let holders = self
             .leases
             .read_participants(names.iter().map(String::as_str), names.len());
@@ -262,7 +238,7 @@ impl Semaphore {
     }
 
     fn check_arguments(&self, count: u32) -> Result<()> {
-        match self.limit {
+        match self.counter.limit {
             Limit::Fixed(0) => Err(invalid_argument("limit", 0, "at least one permit")),
             Limit::Fixed(limit) if count > limit => Err(invalid_argument(
                 "count",
@@ -270,7 +246,7 @@ impl Semaphore {
                 "at most the limit of the semaphore",
             )),
             _ if count == 0 => Err(invalid_argument("count", 0, "at least one permit")),
-            _ => check_path(&self.path),
+            _ => check_lock_path(&self.counter.path),
         }
     }
 
@@ -350,7 +326,7 @@ impl Semaphore {
 
     /// Whether `count` permits remain after each client before `own_node` has taken one.
     async fn has_spare_permits(&self, own_node: &OwnedNode, count: u32) -> Result<bool> {
-        let zk = own_node.session();
+        let zk = &own_node.session().until_answered();
         let directory = &self.queue.directory;
         let mut counted_waiters = u32::MAX;
         loop {
@@ -363,7 +339,7 @@ impl Semaphore {
 
             let needed = earlier.saturating_add(count);
             if self.estimate_free_permits(zk).await?.count >= needed
-                || self.count_free_permits(zk, None).await? >= needed
+                || self.counter.count(zk, Watching::No).await?.free() >= needed
             {
                 return Ok(true);
             }
@@ -374,7 +350,7 @@ impl Semaphore {
 
     /// Exchanges a contender for permits. One transaction deletes it and creates the last permit.
     /// So the next client waits for only one write, and a client whose contender znode is gone gets
-    /// no permits.
+    /// no permits. Returns `None` if the client must queue again.
     async fn exchange_for_permits(
         &self,
         contender: OwnedNode,
@@ -387,16 +363,28 @@ impl Semaphore {
         let acl = self.leases.read_contender_acl(&zk).await?;
         let create = || {
             self.leases
-                .prepare_create(&zk, LEASE_PREFIX, &acl)
+                .prepare_create(&zk, &self.counter.label, &acl)
                 .sequential()
                 .owned()
         };
         let others = try_join_all((1..count).map(|_| create().into_future())).await?;
         let release = zk.txn().release(&contender);
-        let last = create_if_held(&zk, release, create()).await?;
-        let Some(last) = last else {
+        let last = create_if_held(&zk, release, create());
+        let (last, other_users) = join(last, self.counter.read_other_users(&zk)).await;
+        let Some(last) = last? else {
             return Ok(None);
         };
+        let may_keep = self.counter.may_keep_permits(&zk, last.stat(), other_users);
+        let may_keep = match may_keep.await {
+            Err(_) if contender.session().end().is_some() => return Ok(None),
+            may_keep => may_keep?,
+        };
+        if !may_keep {
+            try_join_all(others.into_iter().chain([last]).map(delete_owned_node)).await?;
+            // The other client may have given its permit back too.
+            zk.retry().back_off().await;
+            return Ok(None);
+        }
 
         let mut permits = self.leases.hold(last);
         for node in others {
@@ -408,102 +396,28 @@ impl Semaphore {
     /// Waits until `count` permits are free.
     async fn wait_for_free_permits(&self, zk: &Handle, count: u32) -> Result<()> {
         loop {
-            let mut watches = Vec::new();
-            if self.count_free_permits(zk, Some(&mut watches)).await? >= count {
+            let leases = self
+                .counter
+                .count(&zk.until_answered(), Watching::Yes)
+                .await?;
+            if leases.free() >= count {
                 return Ok(());
             }
-            wait_for_event(select_all(watches)).await;
+            wait_for_event(select_all(leases.watches)).await;
             if self.estimate_free_permits(zk).await?.count >= count {
                 return Ok(());
             }
         }
     }
 
-    /// Estimates the free permits from the number of children, without listing them. A child that
-    /// is not a lease counts as one, so the result can be too low, but never too high.
-    ///
-    /// Each decision to take permits begins here. So the same round trip also looks for clients of
-    /// the other layout, and brings the ACL for the permits into the client's cache.
+    /// Each decision to take permits begins here. So the same round trip also brings the ACL for
+    /// the permits into the client's cache.
     async fn estimate_free_permits(&self, zk: &Handle) -> Result<FreePermits> {
-        let leases = zk
-            .until_answered()
-            .exists(&self.leases.directory)
-            .into_future()
-            .with_zxid();
-        let checks = try_join(self.check_layout(zk), self.leases.read_contender_acl(zk));
-        let (leases, limit, checks) = join3(leases, self.read_limit(zk, None), checks).await;
-        checks?;
-        let (stat, zxid) = leases?;
-        let taken = stat.map_or(0, |stat| stat.num_children.unsigned_abs());
-        let count = limit?.saturating_sub(taken);
-        Ok(FreePermits { count, zxid })
+        let answered = zk.until_answered();
+        let estimate = self.counter.estimate_free_permits(&answered);
+        let (estimate, _acl) = try_join(estimate, self.leases.read_contender_acl(zk)).await?;
+        Ok(estimate)
     }
-
-    async fn check_layout(&self, zk: &Handle) -> Result<()> {
-        if self.queue.options.layout.is_none() && has_kazoo_clients(zk, &self.path).await? {
-            let path = self.path.clone();
-            return Err(Error::OtherLayout { path });
-        }
-        Ok(())
-    }
-
-    /// Returns the number of free permits. If the caller passes `watches`, this adds watches to it
-    /// that fire when the number may have changed.
-    async fn count_free_permits(
-        &self,
-        zk: &Handle,
-        mut watches: Option<&mut Vec<OneShot>>,
-    ) -> Result<u32> {
-        let limit = self.read_limit(zk, watches.as_deref_mut()).await?;
-
-        let list = zk.until_answered().children(&*self.leases.directory);
-        let leases = match watches {
-            Some(watches) => {
-                let (leases, watch) = list.watched().optional().await?.unzip();
-                watches.extend(watch);
-                leases
-            }
-            None => list.optional().await?,
-        };
-
-        let names = leases.iter().flat_map(|leases| &leases.names);
-        let taken = names.filter(|name| !is_reserved_name(name)).count();
-        Ok(limit.saturating_sub(u32::try_from(taken).unwrap_or(u32::MAX)))
-    }
-
-    /// Returns the limit. If it is stored in a znode and the caller passes `watches`, this adds a
-    /// watch of that znode.
-    async fn read_limit(&self, zk: &Handle, watches: Option<&mut Vec<OneShot>>) -> Result<u32> {
-        let path = match &self.limit {
-            Limit::Fixed(limit) => return Ok(*limit),
-            Limit::Stored => &self.path,
-            Limit::Shared(path) => path,
-        };
-
-        let read = zk.until_answered().get(path);
-        let node = match watches {
-            Some(watches) => {
-                let (node, watch) = read.watched().await?;
-                watches.push(watch);
-                node
-            }
-            None => read.await?,
-        };
-
-        let limit = if self.limit == Limit::Stored {
-            parse_text_limit(&node.data)
-        } else {
-            parse_binary_limit(&node.data)
-        };
-        limit.ok_or_else(|| Error::InvalidLimit { path: path.clone() })
-    }
-}
-
-/// A lower bound for the free permits, and the state of the tree that it describes.
-#[derive(Clone, Copy)]
-struct FreePermits {
-    count: u32,
-    zxid: Zxid,
 }
 
 /// Counts the contenders before `own_node`. Returns `None` if one of them needs several permits.
@@ -518,16 +432,6 @@ fn count_earlier_contenders(queue: &ContenderQueue<'_>, own_node: &OwnedNode) ->
         count += 1;
     }
     Some(count)
-}
-
-fn parse_text_limit(data: &[u8]) -> Option<u32> {
-    let text = str::from_utf8(data).ok()?;
-    text.trim().parse().ok()
-}
-
-fn parse_binary_limit(data: &[u8]) -> Option<u32> {
-    let bytes = data.try_into().ok()?;
-    u32::try_from(i32::from_be_bytes(bytes)).ok()
 }
 
 /// If the queue is longer than this, a waiter does not try to overtake, because it would have to

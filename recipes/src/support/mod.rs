@@ -8,6 +8,7 @@ pub(crate) mod early_read;
 pub(crate) mod environment;
 pub(crate) mod hash;
 pub(crate) mod options;
+pub(crate) mod other_recipes;
 pub(crate) mod parents;
 pub(crate) mod removal;
 pub(crate) mod stale_reads;

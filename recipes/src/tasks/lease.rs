@@ -13,6 +13,9 @@
 //!
 //! Each write checks the version of the record. The lock only excludes kazoo, which replaces the
 //! record of a free lease without a check. So a renewal before the end needs no lock.
+//!
+//! Clients with different counts, and other recipes, write other znodes. So a client looks for them
+//! before each attempt, and again after it has taken a free lease.
 
 use std::cmp::Reverse;
 use std::ops::Deref;
@@ -20,19 +23,22 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt;
-use serde::{Deserialize, Serialize};
+use futures::future::join;
 use serde_json::json;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 use zk_client::__private::{AclRule, pipeline};
-use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, SessionRef};
+use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, SessionId, SessionRef};
 
 use crate::error::{Error, LossReason, Result, is_write_conflict};
 use crate::guard::Guard;
 use crate::guard::term::{FixedDeadline, NodeTerm, Term};
 use crate::layout::json::set_fields;
-use crate::layout::{LEASE_HOLDER, Layout, LockKind, child_path};
+use crate::layout::{
+    LEASE_COUNT_MAX, LEASE_HOLDER, Layout, LeaseRecord, LeaseWrite, ListedZnode, LockKind,
+    RecipeKind, child_path, list_or_empty, read_lease_records,
+};
 use crate::lock::lock_queue::LockQueue;
 use crate::lock::options::LockOptions;
 use crate::support::arguments::{check_duration, check_path, invalid_argument};
@@ -42,25 +48,21 @@ use crate::support::attempts::{
 };
 use crate::support::clock::{from_unix_ms, now, wall_clock_now};
 use crate::support::options::options;
-
-/// The version of the record's format.
-const RECORD_VERSION: u32 = 1;
+use crate::support::other_recipes::refuse_other_holders;
 
 /// The end in the record of a released lease.
 const RELEASED_END_TIME: &str = "1970-01-01T00:00:00";
-
-/// The largest [`TimeLeaseOptions::count`]. Each attempt reads the records of all leases.
-const COUNT_MAX: u32 = 1_000;
 
 /// The time between two attempts of [`TimeLease::acquire`].
 const ATTEMPT_INTERVAL: Duration = Duration::from_secs(1);
 
 options! {
-    /// Options of a [`TimeLease`]. All clients must use the same options.
+    /// Options of a [`TimeLease`].
     TimeLeaseOptions {
         /// Sets how many clients can have a lease at the same time, at most 1,000. With this
         /// option, the znodes are compatible with kazoo's `MultiNonBlockingLease`. Default: one
-        /// client, compatible with kazoo's `NonBlockingLease`.
+        /// client, compatible with kazoo's `NonBlockingLease`. If the holders have different counts,
+        /// the lowest one applies. Either all clients have a count, or none.
         count(u32): Option<u32> = None;
         /// Sets the maximum difference between the clocks of the servers, and of kazoo's clients.
         /// After the holder's lease has ended, other clients wait for this time before they can get
@@ -93,8 +95,10 @@ options! {
 /// is free only when it has ended by that clock and by the clock of the client that takes it. So a
 /// wrong clock on a client can only make others wait longer.
 ///
-/// Two processes with the same id hold the lease together, as can happen during a restart. If a
-/// deployment changes the ids, the old id keeps the lease until its end.
+/// A client takes the lease over from another client with the same id, as during a restart. The
+/// guard of that client ends with [`LossReason::TakenOver`] as soon as it sees the new record, and
+/// its [`commit`](Term::commit) fails at once. If a deployment changes the ids, the old id keeps the
+/// lease until its end.
 ///
 /// The fencing token grows with each renewal. A lost connection or an expired session does not end
 /// the lease. When its time is over, [`lost`](Term::lost) returns [`LossReason::TimedOut`].
@@ -120,45 +124,6 @@ pub struct TimeLease {
     id: String,
     duration: Duration,
     options: TimeLeaseOptions,
-}
-
-/// The data of `lease_holder`, in the format of kazoo.
-#[derive(Debug, Serialize, Deserialize)]
-struct LeaseRecord {
-    version: u32,
-    holder: String,
-    /// The end of the lease in UTC, without a time zone.
-    end: String,
-}
-
-impl LeaseRecord {
-    fn new(holder: &str, end: SystemTime) -> Self {
-        // Round up, because the format has whole seconds and the lease must not end too early.
-        let end = end + Duration::from_nanos(999_999_999);
-        let end = humantime::format_rfc3339_seconds(end).to_string();
-        Self {
-            version: RECORD_VERSION,
-            holder: holder.to_owned(),
-            end: end.trim_end_matches('Z').to_owned(),
-        }
-    }
-
-    fn from_node(node: &Node) -> Result<Self> {
-        Ok(serde_json::from_slice(&node.data).map_err(CodecError::new)?)
-    }
-
-    /// Whether the client `id` may replace the record. An unknown format is never free.
-    fn is_free(&self, id: &str, clock: SystemTime) -> Result<bool> {
-        if self.version != RECORD_VERSION {
-            return Ok(false);
-        }
-        Ok(self.holder == id || self.end_time()? <= clock)
-    }
-
-    fn end_time(&self) -> Result<SystemTime> {
-        let invalid = |error| CodecError::new(format!("the end of the lease: {error}"));
-        Ok(humantime::parse_rfc3339_weak(&self.end).map_err(invalid)?)
-    }
 }
 
 /// A time of the ensemble's clock, which this client has requested at a known moment.
@@ -216,7 +181,9 @@ impl TimeLease {
     /// # Errors
     /// [`Error::InvalidArgument`] if the duration is zero or above 100 years. [`Error::Lost`] if
     /// the duration has passed before the servers have replied. [`Error::Codec`] if the record of
-    /// the lease cannot be decoded. Otherwise as [`Mutex::try_lock`](crate::Mutex::try_lock).
+    /// the lease cannot be decoded. [`Error::OtherRecipe`] if a client holds the path with another
+    /// recipe, or if only one of the two clients has a count. Otherwise as
+    /// [`Mutex::try_lock`](crate::Mutex::try_lock).
     ///
     /// # Cancel safety
     /// If you drop the future or the connection is lost, this client may have the lease. Call this
@@ -254,7 +221,7 @@ impl TimeLease {
         let directory = |number: u32| child_path(&self.path, &number.to_string());
         match self.options.count {
             None => Ok(vec![self.path.clone()]),
-            Some(count @ 1..=COUNT_MAX) => Ok((0..count).map(directory).collect()),
+            Some(count @ 1..=LEASE_COUNT_MAX) => Ok((0..count).map(directory).collect()),
             Some(count) => Err(invalid_argument("count", count, "1 to 1,000")),
         }
     }
@@ -272,7 +239,11 @@ impl TimeLease {
             let get = zk.get(path);
             reads.push(async move { get.optional().await });
         }
-        let nodes: Vec<_> = pipeline(reads).collect().await;
+        let nodes = pipeline(reads).collect::<Vec<_>>();
+        let (nodes, has_room) = join(nodes, self.has_room(&zk, wall_clock_now())).await;
+        if !has_room? {
+            return Ok(None);
+        }
 
         let mut free = Vec::new();
         let mut result = Ok(None);
@@ -302,12 +273,42 @@ impl TimeLease {
         result
     }
 
+    /// Whether the other holders at the time `clock` leave a lease for this client, by its own count
+    /// and by each of theirs.
+    async fn has_room(&self, zk: &Handle, clock: SystemTime) -> Result<bool> {
+        let path = &*self.path;
+        let children = &list_or_empty(&zk, path).await?;
+        let own: &[_] = match self.options.count {
+            // The lock of a single lease is in this path, so it excludes any other lock there.
+            None => &[RecipeKind::TimeLease, RecipeKind::Lock],
+            Some(_) => &[RecipeKind::TimeLease],
+        };
+        refuse_other_holders(zk, path, children, own, clock).await?;
+
+        let zk = &zk;
+        let mut leases = read_lease_records(ListedZnode { zk, path, children }).await?;
+        leases.retain(|lease| lease.is_held_at(clock));
+        let is_counted = self.options.count.is_some();
+        if leases.iter().any(|lease| lease.is_counted != is_counted) {
+            let path = path.to_owned();
+            let recipe = match is_counted {
+                true => "a time lease without a count",
+                false => "a time lease with a count",
+            };
+            return Err(Error::OtherRecipe { path, recipe });
+        }
+        leases.retain(|lease| lease.holder != self.id);
+        let counts = leases.iter().filter_map(|lease| lease.count);
+        let count = counts.fold(self.options.count.unwrap_or(1), u32::min);
+        Ok(leases.len() < count as usize)
+    }
+
     /// Returns the time until which the record reserves the lease for this client. Returns the Unix
     /// epoch if the lease is free at the time `clock`, and `None` if another client has it.
     fn reserved_until(&self, node: Option<&Node>, clock: SystemTime) -> Result<Option<SystemTime>> {
         match node.map(LeaseRecord::from_node).transpose()? {
             Some(record) if !record.is_free(&self.id, clock)? => Ok(None),
-            Some(record) if record.holder == self.id => record.end_time().map(Some),
+            Some(record) if record.holder == self.id => Ok(Some(record.end_time()?)),
             _ => Ok(Some(SystemTime::UNIX_EPOCH)),
         }
     }
@@ -337,7 +338,19 @@ impl TimeLease {
         let write = || self.try_write_record(zk, &path, ensemble, Some(lock.term()));
         let written = repeat(zk, write).await;
         lock.release().await?;
-        written
+        let Some(guard) = written? else {
+            return Ok(None);
+        };
+
+        let has_room = self.has_room(zk, wall_clock_now().min(time)).await;
+        if has_room == Ok(true) {
+            return Ok(Some(guard));
+        }
+        // An earlier guard of this client may still be in use.
+        if reserved_until <= wall_clock_now().min(time) {
+            guard.release().await?;
+        }
+        has_room.map(|_| None).map_err(Error::after_write)
     }
 
     /// Renews a lease that this client still has. Returns `None` if that needs the lock.
@@ -385,10 +398,19 @@ impl TimeLease {
         let end = FixedDeadline::after(self.duration);
         let ensemble_end = ensemble.latest_now() + self.duration;
         let end_for_others = end.time_of_day().max(ensemble_end) + self.options.skew;
-        let record = LeaseRecord::new(&self.id, end_for_others);
+        let write = LeaseWrite {
+            session: zk.id().to_string(),
+            version: old
+                .as_ref()
+                .map_or(0, |old| old.stat.version.wrapping_add(1)),
+            count: self.options.count,
+        };
+        let record = LeaseRecord::new(&self.id, end_for_others, Some(write));
         let json = match &old {
             // An earlier guard of this client may end later than this one.
-            Some(old) if end_for_others < reserved_until => old.data.to_vec(),
+            Some(old) if end_for_others < reserved_until => {
+                set_fields(&old.data, &json!({ "zk_write": record.zk_write }))?
+            }
             Some(old) => set_fields(&old.data, &record)?,
             None => serde_json::to_vec(&record).map_err(CodecError::new)?,
         };
@@ -420,11 +442,12 @@ impl TimeLease {
         let fence = zk.check(path).version(new.stat.version).into();
         let token = new.stat.mzxid.into();
         let term = NodeTerm::with_deadline(path.to_owned(), token, fence, end, zk.clone());
-        Ok(Attempt::Done(Some(self.create_guard(term, end_for_others))))
+        let guard = self.create_guard(term, end_for_others, zk.id());
+        Ok(Attempt::Done(Some(guard)))
     }
 
-    /// Starts the task that watches the record during the term.
-    fn create_guard(&self, term: NodeTerm, end: SystemTime) -> TimeLeaseGuard {
+    /// Starts the task that watches the record during the term. `session` has written the record.
+    fn create_guard(&self, term: NodeTerm, end: SystemTime, session: SessionId) -> TimeLeaseGuard {
         let part = Arc::new(term);
         part.ensure_timer();
         let term = Term::begin(part);
@@ -432,7 +455,8 @@ impl TimeLease {
         let watched = term.observe();
         let watcher = self.zk.session_runtime().spawn(async move {
             let mut backoff = TaskBackoff::new(&lease.zk, watched.path());
-            while let Ok(Err(error)) = watched.run(lease.watch_record(&watched, end)).await {
+            let watch = || lease.watch_record(&watched, end, session);
+            while let Ok(Err(error)) = watched.run(watch()).await {
                 let waited = watched.run(backoff.wait_after(error)).await;
                 if let Ok(Err(_)) = waited {
                     // The client is closed. The lease still lasts until its end.
@@ -447,8 +471,9 @@ impl TimeLease {
         }
     }
 
-    /// Ends the term when its record no longer reserves the lease until `end`.
-    async fn watch_record(&self, term: &Term, end: SystemTime) -> Result<()> {
+    /// Ends the term when its record no longer reserves the lease until `end`, or when another
+    /// client has written it.
+    async fn watch_record(&self, term: &Term, end: SystemTime, session: SessionId) -> Result<()> {
         let zk = self.zk.until_answered();
         loop {
             let (_, watch) = zk.exists(term.path()).watched().await?;
@@ -457,13 +482,22 @@ impl TimeLease {
                 term.end(LossReason::Removed);
                 return Ok(());
             }
+            // This client can have renewed the lease in a later session.
+            let own_sessions = [session, zk.session().id()].map(|id| id.to_string());
+            if let Some(node) = node {
+                let write = LeaseRecord::from_node(&node)?.zk_write;
+                if !write.is_some_and(|write| own_sessions.contains(&write.session)) {
+                    term.end(LossReason::TakenOver);
+                    return Ok(());
+                }
+            }
             wait_for_event(watch).await;
         }
     }
 }
 
 /// A [`TimeLease`] that this client has. Its [`Term`] ends at the end of the lease and does not
-/// depend on the session. It also ends if another process deletes or replaces the record.
+/// depend on the session. It also ends if another client deletes or writes the record.
 /// [`commit`](Term::commit) returns [`Error::Lost`] as soon as the lease is renewed, released or
 /// given to another client.
 ///
@@ -540,27 +574,5 @@ impl Deref for TimeLeaseGuard {
 
     fn deref(&self) -> &Term {
         &self.term
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::UNIX_EPOCH;
-
-    use super::*;
-
-    #[test]
-    fn a_record_of_kazoo_round_trips() {
-        let text = r#"{"version": 1, "holder": "host-1", "end": "2030-01-31T12:00:00"}"#;
-        let record = serde_json::from_str::<LeaseRecord>(text).unwrap();
-        let end = UNIX_EPOCH + Duration::from_secs(1_896_091_200);
-        let before = end - Duration::from_secs(1);
-        assert!(record.is_free("host-1", before).unwrap());
-        assert!(!record.is_free("host-2", before).unwrap());
-        assert!(record.is_free("host-2", end).unwrap());
-        for end in [end, before + Duration::from_nanos(1)] {
-            let written = serde_json::to_string(&LeaseRecord::new("host-1", end)).unwrap();
-            assert_eq!(written, text.replace(": ", ":").replace(", ", ","));
-        }
     }
 }

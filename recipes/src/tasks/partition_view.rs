@@ -12,13 +12,14 @@ use futures::future::try_join;
 use zk_client::AsHandle;
 
 use super::member_record::MemberRecord;
-use super::partitioner::{LOCKS_NODE, PARTY_NODE};
 use super::worker_group::member_id;
 use crate::cache::index::{CacheIndex, lock_index};
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Snapshot, ZnodeCache};
 use crate::cache::{CachedNode, Change};
 use crate::error::Result;
-use crate::layout::{ContenderQueue, Layout, LockKind, child_path};
+use crate::layout::{
+    ContenderQueue, Layout, LockKind, PARTITIONER_LOCKS, PARTITIONER_MEMBERS, child_path,
+};
 
 /// Follows which member has each item of a [`Partitioner`](crate::Partitioner), so that a request
 /// can go to the owner of its item. The view creates no znode, and its client need not be a member.
@@ -63,8 +64,8 @@ impl PartitionView {
     pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
         let zk = zk.as_handle();
         let path = path.into();
-        let locks_path = child_path(&path, LOCKS_NODE);
-        let party_path = child_path(&path, PARTY_NODE);
+        let locks_path = child_path(&path, PARTITIONER_LOCKS);
+        let party_path = child_path(&path, PARTITIONER_MEMBERS);
         let members = Arc::<Mutex<MembersBySession>>::default();
         let options = CacheOptions::default();
         Self {
@@ -128,12 +129,6 @@ impl PartitionView {
 
 #[doc(hidden)]
 impl PartitionView {
-    /// Whether a znode with these children can be the path of a partitioner.
-    #[must_use]
-    pub fn has_layout(children: &[String]) -> bool {
-        children.iter().any(|child| child == PARTY_NODE)
-    }
-
     /// The number of members.
     #[must_use]
     pub fn member_count(&self) -> usize {

@@ -35,17 +35,12 @@ use crate::error::{Error, Result};
 use crate::guard::guard;
 use crate::guard::held_nodes::HeldNodes;
 use crate::handler::{HandlerGuard, JobError};
-use crate::layout::{Layout, LockKind, child_path};
+use crate::layout::{Layout, LockKind, PARTITIONER_LOCKS, PARTITIONER_MEMBERS, child_path};
 use crate::lock::lock_queue::LockQueue;
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
 use crate::support::arguments::{check_name, check_path};
 use crate::support::options::options;
-
-/// The directory of the members.
-pub(super) const PARTY_NODE: &str = "party";
-/// The directory of the items' locks.
-pub(super) const LOCKS_NODE: &str = "locks";
 
 /// How often a member repeats its warning about different items.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -246,7 +241,7 @@ impl Partitioner {
             check_name("item", item)?;
         }
         let digest = ItemsDigest::new(&self.items);
-        let party = child_path(&self.path, PARTY_NODE);
+        let party = child_path(&self.path, PARTITIONER_MEMBERS);
         Ok(PartitionerMember {
             partitioner: self.clone(),
             digest,
@@ -395,7 +390,7 @@ impl PartitionerMember {
             if worker != Some(self.group.id()) {
                 self.contenders.remove(item);
             } else if !self.contenders.contains_key(item) {
-                let directory = child_path(&child_path(&recipe.path, LOCKS_NODE), item);
+                let directory = child_path(&child_path(&recipe.path, PARTITIONER_LOCKS), item);
                 let queue = LockQueue::new(&recipe.zk, directory, self.lock_options())
                     .at_depth(2)
                     .for_resource(Resource::Item);

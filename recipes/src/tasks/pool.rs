@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use zk_client::__private::{AclRule, decode_json};
-use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, Txn, TxnResult};
+use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, Stat, Txn, TxnResult};
 
 use super::guard_stream::{guard_stream, stream_guards};
 use super::member_handlers::run_handlers;
@@ -23,8 +23,8 @@ use super::pool_member::PoolMember;
 use super::task::{Task, TaskGuard, TaskPaths};
 use crate::error::{Error, Result, is_applied, is_write_conflict};
 use crate::handler::JobError;
-use crate::layout::child_path;
 use crate::layout::json::set_fields;
+use crate::layout::{POOL_PROGRESS, POOL_TASKS, POOL_WORKERS, child_path, is_task_node};
 use crate::lock::lock_queue::LockQueue;
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
@@ -32,6 +32,7 @@ use crate::support::arguments::{check_name, check_path};
 use crate::support::attempts::RetryExt;
 use crate::support::options::options;
 use crate::support::removal::delete_unless_newer;
+use crate::support::stale_reads::read_after_sync;
 
 options! {
     /// Options of a [`TaskPool`]. All members must use the same options.
@@ -147,19 +148,19 @@ impl TaskPool {
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if `name` is not the name of a znode. [`Error::Client`] if a
-    /// server refuses the request.
+    /// server refuses the request. [`Error::ForeignZnode`] if the task's znode is ephemeral or has
+    /// no JSON object, or if `<path>/tasks` has data.
     ///
     /// # Cancel safety
     /// If you drop the future, the task may have been published.
     pub async fn publish(&self, name: &str, task: &Task) -> Result<()> {
         let json = serde_json::to_vec(task).map_err(CodecError::new)?;
         let replace = |old: Option<&Node>| {
-            // Data that is no JSON object has no fields to keep.
-            let merged = old.and_then(|old| {
-                let paused = task.paused || has_pause(&old.data);
-                set_fields(&old.data, &task.clone().paused(paused)).ok()
-            });
-            Ok(Some(merged.unwrap_or_else(|| json.clone())))
+            let Some(old) = old else {
+                return Ok(Some(json.clone()));
+            };
+            let paused = task.paused || has_pause(&old.data);
+            set_fields(&old.data, &task.clone().paused(paused)).map(Some)
         };
         self.update_task(name, replace).await.map(drop)
     }
@@ -170,8 +171,9 @@ impl TaskPool {
     /// [`Error::Client`] if a server refuses the request.
     pub async fn task(&self, name: &str) -> Result<Option<Task>> {
         let path = self.checked_task_paths(name)?.task;
-        let node = self.zk.get(&*path).optional().await?;
-        Ok(node.and_then(|node| Task::from_json(&path, &node.data)))
+        let read = || self.zk.get(&*path).into_future().optional();
+        let node = read_after_sync(&self.zk, &path, read).await?;
+        Ok(node.and_then(|node| Task::from_node(&path, &node.data, &node.stat)))
     }
 
     /// Pauses a task, and so recalls its guard. Returns `false` if the task does not exist.
@@ -211,14 +213,14 @@ impl TaskPool {
     ) -> Result<bool> {
         let zk = &self.zk;
         let path = self.checked_task_paths(name)?.task;
-        let directory = self.subdirectory_path("tasks");
+        let directory = self.subdirectory_path(POOL_TASKS);
         let _turn = zk.wait_for_write_turn(&path).await;
         loop {
             zk.sync(&path).await?;
             // The version of a task starts at zero again after a removal, so it cannot reveal one.
             // Each removal increments the version of the directory, so check that too.
-            let removals = zk.exists(&directory).await?.map(|stat| stat.version);
-            let old = zk.get(&path).optional().await?;
+            let (directory_stat, old) = self.read_for_change(&path).await?;
+            let removals = directory_stat.map(|stat| stat.version);
             let Some(json) = change(old.as_ref())? else {
                 return Ok(false);
             };
@@ -241,6 +243,27 @@ impl TaskPool {
         }
     }
 
+    /// Reads the directory of the tasks, and then the task at `path`. A change writes both, so this
+    /// fails if one of them does not fit.
+    async fn read_for_change(&self, path: &str) -> Result<(Option<Stat>, Option<Node>)> {
+        let directory = self.subdirectory_path(POOL_TASKS);
+        let stat = self.zk.exists(&directory).await?;
+        if stat.is_some_and(|stat| stat.data_length > 0 || stat.ephemeral_owner != 0) {
+            return Err(Error::ForeignZnode {
+                path: directory,
+                expected: "the directory of a pool's tasks, which has no data",
+            });
+        }
+        let task = self.zk.get(path).optional().await?;
+        match &task {
+            Some(node) if !is_task_node(&node.data, &node.stat) => Err(Error::ForeignZnode {
+                path: path.to_owned(),
+                expected: "a task, which is persistent and has a JSON object",
+            }),
+            _ => Ok((stat, task)),
+        }
+    }
+
     /// Removes a task and its position. The worker's guard is recalled. If the task does not exist,
     /// this is not an error.
     ///
@@ -248,7 +271,7 @@ impl TaskPool {
     /// addition to DELETE on both.
     ///
     /// # Errors
-    /// [`Error::Client`] if a server refuses a request.
+    /// As [`publish`](Self::publish).
     ///
     /// # Cancel safety
     /// If you drop the future, the task may have been removed.
@@ -256,23 +279,23 @@ impl TaskPool {
         let paths = self.checked_task_paths(name)?;
         loop {
             self.zk.sync(&self.path).await?;
-            if self.zk.exists(&paths.task).await?.is_none() {
+            let (_, Some(task)) = self.read_for_change(&paths.task).await? else {
                 return Ok(());
-            }
-            match self.try_remove(&paths).await {
+            };
+            match self.try_remove(&paths, task.stat.version).await {
                 Err(Error::Client(error)) if is_write_conflict(&error) => {}
                 removed => return removed,
             }
         }
     }
 
-    async fn try_remove(&self, paths: &TaskPaths) -> Result<()> {
+    async fn try_remove(&self, paths: &TaskPaths, version: i32) -> Result<()> {
         let zk = &self.zk;
         // The version of the directory counts the removals.
         let removal = zk
             .txn()
-            .delete(&paths.task)
-            .set(self.subdirectory_path("tasks"), "");
+            .op(zk.delete(&paths.task).version(version))
+            .set(self.subdirectory_path(POOL_TASKS), "");
         if zk.exists(&paths.progress).await?.is_some() {
             removal.delete(&paths.progress).commit_once().await?;
             return Ok(());
@@ -295,7 +318,9 @@ impl TaskPool {
     /// Commits `txn` if no worker has created the position of the task. A transaction can check
     /// that a znode is absent only by creating it.
     async fn commit_unless_started(&self, txn: Txn, paths: &TaskPaths) -> Result<()> {
-        self.zk.ensure(self.subdirectory_path("progress")).await?;
+        self.zk
+            .ensure(self.subdirectory_path(POOL_PROGRESS))
+            .await?;
         let txn = txn.create(&paths.progress, "").delete(&paths.progress);
         txn.commit_once().await?;
         Ok(())
@@ -353,7 +378,7 @@ impl TaskPool {
     }
 
     pub(super) fn task_paths(&self, name: &str) -> TaskPaths {
-        let [task, progress, workers] = ["tasks", "progress", "workers"]
+        let [task, progress, workers] = [POOL_TASKS, POOL_PROGRESS, POOL_WORKERS]
             .map(|directory| child_path(&self.subdirectory_path(directory), name));
         TaskPaths {
             name: name.to_owned(),

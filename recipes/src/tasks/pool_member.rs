@@ -36,7 +36,7 @@ use super::worker_group::WorkerGroup;
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
 use crate::error::{Error, LossReason, Result};
 use crate::handler::{RestartPolicy, WorkKind};
-use crate::layout::LockKind;
+use crate::layout::{LockKind, POOL_MEMBERS, POOL_TASKS, POOL_WORKERS};
 use crate::lock::lock_queue::LockQueue;
 use crate::support::arguments::check_path;
 use crate::support::attempts::RetryExt;
@@ -96,7 +96,7 @@ impl PoolMember {
     /// Joins the group, and begins to follow the tasks and their elections.
     pub(super) fn start(pool: &TaskPool, id: &str) -> Result<Self> {
         check_path(&pool.path)?;
-        let members = pool.subdirectory_path("members");
+        let members = pool.subdirectory_path(POOL_MEMBERS);
         let start_cache = |directory, scope| {
             let path = pool.subdirectory_path(directory);
             ZnodeCache::start(&pool.zk, path, scope, CacheOptions::default())
@@ -111,8 +111,8 @@ impl PoolMember {
                 &pool.options.lock,
                 pool.options.settle,
             )?,
-            tasks: start_cache("tasks", CacheScope::Children),
-            elections: start_cache("workers", CacheScope::Tree),
+            tasks: start_cache(POOL_TASKS, CacheScope::Children),
+            elections: start_cache(POOL_WORKERS, CacheScope::Tree),
             decoded_snapshot: Snapshot::default(),
             active_tasks: BTreeMap::new(),
             known_members: Vec::new(),
@@ -174,7 +174,7 @@ impl PoolMember {
                 self.restarts.remove(node.name());
             }
             if let Change::Created(node) | Change::Changed { new: node, .. } = change
-                && let Some(task) = Task::from_json(node.path(), node.data())
+                && let Some(task) = Task::from_node(node.path(), node.data(), node.stat())
                 && !task.paused
             {
                 let stat = *node.stat();

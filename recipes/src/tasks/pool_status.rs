@@ -15,8 +15,9 @@ use super::worker_group::member_id;
 use super::{Standby, Task, TaskPool};
 use crate::error::Result;
 use crate::fencing_token::FencingToken;
-use crate::layout::{Layout, child_path, is_reserved_name};
+use crate::layout::{Layout, POOL_MEMBERS, POOL_TASKS, child_path, is_reserved_name};
 use crate::support::arguments::check_path;
+use crate::support::stale_reads::read_after_sync;
 
 /// A task and the members that work on it or stand by.
 ///
@@ -61,7 +62,7 @@ impl TaskPool {
     /// [`Error::Client`](crate::Error::Client) if a server refuses a request.
     pub async fn status(&self) -> Result<Vec<TaskStatus>> {
         check_path(&self.path)?;
-        let names = self.list_names("tasks").await?;
+        let names = self.list_names(POOL_TASKS).await?;
         let reads = names.into_iter().map(|name| async move {
             match self.read_elected_task(&name).await {
                 Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {
@@ -86,11 +87,10 @@ impl TaskPool {
 
     /// The names in a subdirectory, in order.
     async fn list_names(&self, subdirectory: &str) -> Result<Vec<String>> {
-        let children = self
-            .zk
-            .children(self.subdirectory_path(subdirectory))
-            .optional();
-        let mut names = children.await?.map_or_else(Vec::new, |list| list.names);
+        let directory = self.subdirectory_path(subdirectory);
+        let list = || self.zk.children(&directory).optional();
+        let children = read_after_sync(&self.zk, &directory, list).await?;
+        let mut names = children.map_or_else(Vec::new, |list| list.names);
         names.retain(|name| !is_reserved_name(name));
         names.sort_unstable();
         Ok(names)
@@ -99,10 +99,11 @@ impl TaskPool {
     async fn read_elected_task(&self, name: &str) -> Result<Option<ElectedTask>> {
         let paths = self.task_paths(name);
         let election = self.election(paths.workers, "");
+        let task = self.zk.get(&paths.task).optional();
         let progress = self.zk.get(paths.progress).optional();
-        let (task, progress, candidates) =
-            join3(self.task(name), progress, election.participants()).await;
-        let Some(task) = task? else {
+        let (task, progress, candidates) = join3(task, progress, election.read_queue()).await;
+        let task = task?.and_then(|node| Task::from_node(&paths.task, &node.data, &node.stat));
+        let Some(task) = task else {
             return Ok(None);
         };
         let progress = progress?;
@@ -153,13 +154,13 @@ impl TaskPool {
 
     /// Returns the ids of the live members in order, and their declines.
     async fn read_members(&self) -> Result<(Vec<String>, Declines)> {
-        let directory = self.subdirectory_path("members");
+        let directory = self.subdirectory_path(POOL_MEMBERS);
         let has_kazoo_layout = self.options.lock.effective_layout() == Layout::Kazoo;
         let read = |name: String| {
             let node = self.zk.get(child_path(&directory, &name)).optional();
             async move { (node.await, name) }
         };
-        let mut reads = pipeline(self.list_names("members").await?.into_iter().map(read));
+        let mut reads = pipeline(self.list_names(POOL_MEMBERS).await?.into_iter().map(read));
         let mut ids = Vec::new();
         let mut declines = Declines::default();
         while let Some((node, name)) = reads.next().await {

@@ -17,6 +17,7 @@ use crate::guard::guard;
 use crate::guard::held_nodes::HeldNodes;
 use crate::guard::term::Term;
 use crate::handler::HandlerGuard;
+use crate::layout::is_task_node;
 use crate::support::attempts::{Attempt, RetryExt, repeat};
 
 /// Determines which members of a [`TaskPool`](crate::TaskPool) stand by for a task, so that they
@@ -89,9 +90,13 @@ impl Task {
     }
 
     /// Decodes the data of a task's znode.
-    pub(super) fn from_json(path: &str, data: &[u8]) -> Option<Self> {
+    pub(super) fn from_node(path: &str, data: &[u8], stat: &Stat) -> Option<Self> {
         match decode_json(data) {
-            Ok(task) => Some(task),
+            Ok(task) if is_task_node(data, stat) => Some(task),
+            Ok(_) => {
+                warn!(path, "ignoring a znode that is no task");
+                None
+            }
             Err(error) => {
                 warn!(path, %error, "ignoring a task that cannot be read");
                 None
@@ -156,7 +161,7 @@ impl RunningTask {
         let Some(node) = zk.get(&paths.task).optional().await? else {
             return Ok(Attempt::Done(None));
         };
-        let task = match Task::from_json(&paths.task, &node.data) {
+        let task = match Task::from_node(&paths.task, &node.data, &node.stat) {
             Some(task) if !task.paused => task,
             _ => return Ok(Attempt::Done(None)),
         };

@@ -44,7 +44,9 @@ use crate::guard::held_nodes::HeldNodes;
 use crate::guard::term::{Recall, RecallTermOnDrop, Term};
 use crate::handler::FAILURES_BEFORE_HANDOVER;
 use crate::layout::json::set_fields;
-use crate::layout::{LockKind, child_path};
+use crate::layout::{
+    COMMIT_INBOXES, COMMIT_PROPOSALS, COMMIT_SITES, LockKind, child_path, is_inbox_entry,
+};
 use crate::lock::lock_queue::LockQueue;
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
@@ -267,7 +269,7 @@ impl TwoPhaseCommit {
 
     fn start_voter(&self, site: &str) -> Result<SiteVoter> {
         self.check_arguments(site)?;
-        let election = child_path(&child_path(&self.path, "sites"), site);
+        let election = child_path(&child_path(&self.path, COMMIT_SITES), site);
         let inbox = self.inbox_path(site);
         Ok(SiteVoter {
             commit: self.clone(),
@@ -293,11 +295,11 @@ impl TwoPhaseCommit {
     }
 
     fn proposal_path(&self, id: &str) -> String {
-        child_path(&child_path(&self.path, "txns"), id)
+        child_path(&child_path(&self.path, COMMIT_PROPOSALS), id)
     }
 
     fn inbox_path(&self, site: &str) -> String {
-        child_path(&child_path(&self.path, "inbox"), site)
+        child_path(&child_path(&self.path, COMMIT_INBOXES), site)
     }
 
     /// Creates the proposal, the votes and the inbox entries in one transaction. Returns `false` if
@@ -316,7 +318,9 @@ impl TwoPhaseCommit {
         let (zk, has_room, ()) = try_join3(
             self.zk.with_derived_acl().err_into(),
             pipeline(inboxes).try_all(ready),
-            self.zk.ensure(child_path(&self.path, "txns")).err_into(),
+            self.zk
+                .ensure(child_path(&self.path, COMMIT_PROPOSALS))
+                .err_into(),
         )
         .await?;
         if !has_room {
@@ -622,10 +626,12 @@ impl SiteLeader {
             let mut arrivals = BTreeSet::new();
             let mut changes = seen.changes_since(&older);
             while let Some(change) = changes.next().await {
-                if let Change::Created(node) = change {
-                    arrivals.insert((node.stat().czxid, node.name().to_owned()));
-                } else if let Change::Deleted(node) = change {
-                    deliveries.remove(node.name());
+                match change {
+                    Change::Created(node) if is_inbox_entry(node.name(), node.stat()) => {
+                        arrivals.insert((node.stat().czxid, node.name().to_owned()));
+                    }
+                    Change::Deleted(node) => _ = deliveries.remove(node.name()),
+                    _ => {}
                 }
             }
 
@@ -728,7 +734,7 @@ impl SiteLeader {
         if failures < FAILURES_BEFORE_HANDOVER {
             return Ok(false);
         }
-        let has_standby = self.voter.election.participants().await?.len() > 1;
+        let has_standby = self.voter.election.read_queue().await?.len() > 1;
         let is_idle = self.open_offers.is_empty();
         Ok(has_standby && (is_idle || failures >= FAILURES_BEFORE_INTERRUPTION))
     }

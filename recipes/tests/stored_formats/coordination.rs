@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use zk_recipes::tasks::TimeLeaseOptions;
 use zk_recipes::{
     Barrier, DoubleBarrier, Layout, LeaderLatch, LockOptions, Mutex, RwLock, Semaphore, TimeLease,
 };
@@ -64,6 +65,27 @@ async fn a_stored_barrier_is_set_and_a_stored_member_counts() {
         }
         let double = DoubleBarrier::new(&tree.zk, "/barriers/double", 2);
         assert!(double.enter().await.unwrap().is_held());
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_limit_of_a_stored_holder_applies_to_other_clients() {
+    check_each_version("limits.jsonl", async |tree| {
+        let zk = &tree.zk;
+        let fixed = Semaphore::new(zk, "/limits/fixed", 5);
+        assert!(fixed.try_acquire().await.unwrap().is_none());
+        let stored = Semaphore::new(zk, "/limits/stored", 5);
+        let _second = stored.acquire().await.unwrap();
+        assert!(stored.try_acquire().await.unwrap().is_none());
+
+        let options = TimeLeaseOptions::default().count(5);
+        let hour = Duration::from_hours(1);
+        let lease = TimeLease::with_options(zk, "/limits/lease", "web-2", hour, options);
+        assert!(lease.try_acquire().await.unwrap().is_none());
+        let barrier = DoubleBarrier::new(zk, "/limits/barrier", 2);
+        let entered = barrier.enter_timeout(Duration::ZERO).await;
+        assert!(entered.unwrap().is_none());
     })
     .await;
 }

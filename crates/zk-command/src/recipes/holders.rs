@@ -1,16 +1,17 @@
-//! `zk holders`: prints the clients that hold a lock, a semaphore or a leadership, and those that
-//! wait.
+//! `zk holders`: prints the clients that hold a lock, a semaphore, a lease or a leadership, and
+//! those that wait.
 
 use std::io::{self, Write};
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::Serialize;
-use zk_inspect::{HoldersAndWaiters, RecipeNode, read_holders};
+use zk_inspect::{HoldersAndWaiters, RecipeNode, read_holders, read_leases};
 use zk_proto::SessionId;
-use zk_recipes::__private::LockRecipe;
+use zk_recipes::__private::{ListedZnode, LockRecipe, RecipeKind};
 
-use super::partitions::find_partitioner;
+use super::leases::{LeasesReport, is_held};
+use super::partitions::read_partitions;
 use super::tree_reader::CommandReader;
 use crate::error::{CliError, Result, print_notice};
 use crate::output::{HexId, Printable, Printer, format_date};
@@ -51,11 +52,24 @@ pub(crate) async fn print_holders(session: &CliSession, out: Printer, path: &str
     let Some(children) = zk.children(path).optional().await? else {
         return Err(CliError::NodeMissing(path.to_owned()));
     };
-    if let Some(report) = find_partitioner(&zk, path, &children.names).await? {
-        return Ok(out.print(&report)?);
+    let znode = ListedZnode {
+        zk: &zk,
+        path,
+        children: &children.names.into(),
+    };
+    if RecipeKind::Partitioner.is_at(znode).await? {
+        return Ok(out.print(&read_partitions(&zk, path).await?)?);
+    }
+    // A lock can use a path whose lease has ended.
+    let leases = read_leases(znode).await?;
+    if leases.iter().any(is_held) {
+        return Ok(out.print(&LeasesReport::new(path, leases))?);
     }
     let Some(found) = read_holders(&zk, path).await? else {
-        return Err(CliError::NotALock(path.to_owned()));
+        if leases.is_empty() {
+            return Err(CliError::NotALock(path.to_owned()));
+        }
+        return Ok(out.print(&LeasesReport::new(path, leases))?);
     };
     if let Some(refusal) = found.refusal {
         return Err(refusal.into());

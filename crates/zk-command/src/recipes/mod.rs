@@ -9,6 +9,7 @@ pub(crate) mod discovery;
 pub(crate) mod group;
 pub(crate) mod holders;
 pub(crate) mod jobs;
+mod leases;
 mod partitions;
 pub(crate) mod queue;
 pub(crate) mod search;

@@ -28,15 +28,7 @@ struct ItemHolder {
     path: String,
 }
 
-/// Returns `None` if `path`, which has these children, is no partitioner.
-pub(super) async fn find_partitioner(
-    zk: &Handle,
-    path: &str,
-    children: &[String],
-) -> Result<Option<PartitionsReport>> {
-    if !PartitionView::has_layout(children) {
-        return Ok(None);
-    }
+pub(super) async fn read_partitions(zk: &Handle, path: &str) -> Result<PartitionsReport> {
     let view = PartitionView::new(zk, path);
     view.ready().await?;
     let holders = view.holders().into_iter();
@@ -47,12 +39,12 @@ pub(super) async fn find_partitioner(
         since_ms: node.stat().ctime,
         path: node.path().to_owned(),
     }));
-    Ok(Some(PartitionsReport {
+    Ok(PartitionsReport {
         path: path.to_owned(),
         kind: "partitioner",
         members: view.member_count(),
         holders,
-    }))
+    })
 }
 
 impl Printable for PartitionsReport {

@@ -6,10 +6,11 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use serde::Serialize;
 use zk_client::ErrorKind;
 use zk_client::ops::Visited;
-use zk_inspect::{ChildList, JobQueueReport, RecipeReport, RecipeState, detect_recipe};
+use zk_inspect::{ChildList, JobQueueReport, RecipeReport, RecipeState, detect_recipes};
 use zk_recipes::__private::is_reserved_name;
 
 use super::holders::describe_counts;
+use super::leases::is_held;
 use super::tree_reader::CommandReader;
 use crate::error::{CliError, Result, print_notice};
 use crate::output::{Printable, Printer};
@@ -29,17 +30,15 @@ pub(crate) async fn print_recipes(session: &CliSession, out: Printer, top: &str)
     });
     let walk = walk.prune(|path, _| path.split('/').any(is_reserved_name));
     let directories = walk.try_filter(|visited| {
-        std::future::ready(!visited.children.is_empty() || visited.content.is_err())
+        // The parent of a leaf shows whether that is a barrier, but the top has no such parent.
+        let is_leaf = visited.children.is_empty() && visited.content.is_ok();
+        std::future::ready(!is_leaf || visited.depth == 0)
     });
     let examine = async |visited: zk_client::Result<Visited<Result>>| {
         let visited = visited?;
-        let children = ChildList {
-            total: visited.children.len(),
-            names: visited.children,
-            ..ChildList::default()
-        };
+        let children = ChildList::from(visited.children);
         let recipe = match visited.content {
-            Ok(()) => match detect_recipe(&zk, &visited.path, children).await {
+            Ok(()) => match detect_recipes(&zk, &visited.path, &children).await {
                 Err(error) if error.kind() != ErrorKind::NoAuth => return Err(error),
                 recipe => recipe.map_err(CliError::from),
             },
@@ -52,15 +51,15 @@ pub(crate) async fn print_recipes(session: &CliSession, out: Printer, top: &str)
     let mut skipped = SkippedNodes::new(out);
     let mut is_empty = true;
     while let Some((depth, recipe)) = recipes.try_next().await? {
-        if let Some(recipe) = skipped.check(depth, recipe)?.flatten() {
+        for recipe in skipped.check(depth, recipe)?.into_iter().flatten() {
             is_empty = false;
             out.print(&RecipeOutput(recipe))?;
         }
     }
     if is_empty {
         let notice = format_args!(
-            "no recipe in {top}; it may be a part of a recipe above it, and free locks, empty \
-             queues, barriers and idle task pools are not listed"
+            "no recipe in {top}; it may be a part of a recipe above it, and free locks and empty \
+             queues are not listed"
         );
         print_notice(out.is_json(), notice);
     }
@@ -85,6 +84,30 @@ impl Printable for RecipeOutput {
                 ("scheduled job", format!("instances {instances}"))
             }
             RecipeState::Group { size, .. } => ("group", format!("members {size}")),
+            RecipeState::Partitioner { items, size, .. } => {
+                ("partitioner", format!("items {items}, members {size}"))
+            }
+            RecipeState::TaskPool { tasks, size, .. } => {
+                ("task pool", format!("tasks {tasks}, members {size}"))
+            }
+            RecipeState::TimeLease { leases } => {
+                let holding = leases.iter().filter(|lease| is_held(lease)).count();
+                ("time lease", format!("{holding} holding"))
+            }
+            RecipeState::Barrier => ("barrier", "set, or an unused empty znode".to_owned()),
+            RecipeState::DoubleBarrier {
+                size,
+                needed,
+                has_begun,
+                ..
+            } => {
+                let state = match (has_begun, needed) {
+                    (true, _) => "in a round".to_owned(),
+                    (false, Some(needed)) => format!("waiting for {needed}"),
+                    (false, None) => "waiting".to_owned(),
+                };
+                ("double barrier", format!("members {size}, {state}"))
+            }
             RecipeState::Configuration {
                 revision_count,
                 instance_count,

@@ -8,7 +8,11 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use zk_client::{Acl, Client, Id, Perms};
-use zk_recipes::{JobQueue, Layout, LockOptions, Mutex, Queue, Semaphore};
+use zk_recipes::tasks::{Task, TimeLeaseOptions};
+use zk_recipes::{
+    Barrier, DoubleBarrier, JobQueue, Layout, LockOptions, Mutex, Partitioner, Queue, Semaphore,
+    TaskPool, TimeLease,
+};
 use zk_testkit::TestServer;
 
 use crate::{expect_output, run_zk};
@@ -124,8 +128,9 @@ async fn the_commands_and_the_console_name_the_same_holders() {
 async fn a_search_prints_each_recipe_once_and_continues_after_a_refusal() {
     let server = TestServer::start().await.unwrap();
     let zk = server.client().await.unwrap();
-    zk.ensure("/app/plain/leases/data").await.unwrap();
-    zk.ensure("/app/plain/locks").await.unwrap();
+    zk.ensure("/app/plain/leases").await.unwrap();
+    zk.create("/app/plain/leases/data", "1").await.unwrap();
+    zk.create("/app/plain/locks", "2").await.unwrap();
     let empty = run_zk(&server, "recipes /app").await;
     empty.assert_exit(0, "no recipe in /app");
 
@@ -323,7 +328,7 @@ async fn a_path_that_is_no_lock_is_an_error() {
 async fn the_path_of_a_partitioner_shows_the_member_of_each_item() {
     let server = TestServer::start().await.unwrap();
     let zk = server.client().await.unwrap();
-    let mut member = zk_recipes::Partitioner::new(&zk, "/p", ["orders"]).join("pod-7");
+    let mut member = Partitioner::new(&zk, "/p", ["orders"]).join("pod-7");
     let _item = member.next().await.unwrap().unwrap();
     let run = run_zk(&server, "holders /p").await;
     let start = "partitioner /p: members 1, held items 1\norders\tpod-7\t0x";
@@ -332,4 +337,40 @@ async fn the_path_of_a_partitioner_shows_the_member_of_each_item() {
     assert_eq!(report[0]["holders"][0]["id"], "pod-7");
     let lock = run_zk(&server, "holders /p/locks/orders").await;
     assert!(lock.text().contains("holder   pod-7\n"), "{}", lock.out);
+}
+
+#[tokio::test]
+async fn the_command_and_the_console_find_barriers_leases_partitioners_and_idle_pools() {
+    let console = "admin.enableServer=true\nadmin.serverPort=0\nadmin.console=read-only";
+    let server = TestServer::start_with_config(console).await.unwrap();
+    let zk = server.client().await.unwrap();
+    Barrier::new(&zk, "/a/gate").set().await.unwrap();
+    zk.create("/a/value", "1").await.unwrap();
+    let _round = DoubleBarrier::new(&zk, "/b", 1).enter().await.unwrap();
+    let hour = Duration::from_hours(1);
+    let single = TimeLease::new(&zk, "/c", "pod-1", hour);
+    let _single = single.acquire().await.unwrap();
+    for id in ["pod-1", "pod-2"] {
+        let options = TimeLeaseOptions::default().count(2);
+        let counted = TimeLease::with_options(&zk, "/d", id, hour, options);
+        drop(counted.acquire().await.unwrap());
+    }
+    let mut member = Partitioner::new(&zk, "/e", ["orders"]).join("pod-1");
+    let _item = member.next().await.unwrap().unwrap();
+    let pool = TaskPool::new(&zk, "/f");
+    pool.publish("import", &Task::default()).await.unwrap();
+
+    let expected = "/a/gate\tbarrier\tset, or an unused empty znode\n\
+                    /b\tdouble barrier\tmembers 1, in a round\n\
+                    /c\ttime lease\t1 holding\n\
+                    /d\ttime lease\t2 holding\n\
+                    /e\tpartitioner\titems 1, members 1\n\
+                    /e/locks/orders\tlock\t1 holding, 0 waiting\n\
+                    /f\ttask pool\ttasks 1, members 0\n";
+    expect_output(&server, "recipes", expected).await;
+    let in_shell = run_zk(&server, "--json recipes").await.json();
+    assert_eq!(in_shell, search_in_console(&server).await);
+    let lease = run_zk(&server, "holders /c").await;
+    let start = "time lease /c: 1 holding\n\nholder   pod-1\nuntil    ";
+    assert!(lease.text().starts_with(start), "{lease:?}");
 }

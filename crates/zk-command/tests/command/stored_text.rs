@@ -41,8 +41,10 @@ async fn stored_text_controls_no_terminal_and_begins_no_row() {
         .publish("t", &Task::new(TEXT))
         .await
         .unwrap();
-    for path in ["/g/member", "/p/progress/t", "/l/lock-0000000000"] {
-        store(&zk, path, TEXT).await;
+    store(&zk, "/p/progress/t", TEXT).await;
+    for path in ["/g/member", "/l/lock-0000000000"] {
+        let create = zk.create(path, TEXT).ephemeral();
+        create.parents(Parents::Persistent).await.unwrap();
     }
     for name in ["zookeeper_limits", "zookeeper_stats"] {
         let path = format!("/zookeeper/quota/g/{name}");

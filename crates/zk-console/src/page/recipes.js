@@ -1,4 +1,4 @@
-// The recipes in the tree: locks, elections, job queues, queues, scheduled jobs, groups and configurations.
+// The recipes in the tree: locks, elections, queues, tasks, groups, barriers and configurations.
 
 import { askToRelease, jobButtons, jobQueueButtons, jobStateButtons, numberOf, revisionButtons } from './actions.js';
 import { ago, date, get, linkTo, number, pause, plural, repeat } from './api.js';
@@ -20,17 +20,23 @@ const REVOKED = '__REVOKE__';
 const EMPTY = { level: '', text: 'Empty or deleted' };
 const STALE = { level: '', text: 'The state is unknown at the moment' };
 const LOCKS_HINT = "Curator's LeaderSelector and kazoo's Election use the znodes of a lock, so they appear here. The holder leads.";
+const BARRIERS_HINT = 'A barrier is a znode without data, so any unused empty znode appears here. The search looks at the first 100 children of each znode.';
 
 const KINDS = {
   election: ['Elections', (recipe) => contest(recipe, 'leads', 'stands by', 'Nobody leads')],
   lock: ['Locks', (recipe) => contest(recipe, 'holds it', 'waits', 'Nobody holds it'), LOCKS_HINT],
   read_write_lock: ['Read-write locks', (recipe) => contest(recipe, 'holds it', 'waits', 'Nobody holds it')],
   semaphore: ['Semaphores', (recipe) => contest(recipe, 'has a permit', 'waits', 'Nobody has a permit')],
+  time_lease: ['Time leases', timeLease],
   job_queue: ['Job queues', jobQueue],
   queue: ['Queues', queue],
   cron_job: ['Scheduled jobs', cronJob],
+  partitioner: ['Partitioners', (recipe) => team(recipe, plural(recipe.items, 'item'))],
+  task_pool: ['Task pools', (recipe) => team(recipe, plural(recipe.tasks, 'task'))],
   group: ['Groups', group],
   configuration: ['Configurations', configuration],
+  double_barrier: ['Double barriers', doubleBarrier],
+  barrier: ['Barriers', () => ({ level: '', text: 'Set, or an unused empty znode' }), BARRIERS_HINT],
 };
 
 export async function show(main, _parts, signal) {
@@ -65,7 +71,7 @@ export async function show(main, _parts, signal) {
       isSlow = !hurry.signal.aborted;
       draw();
     }
-    if (recipes.size === 0) state = 'The znodes that you may read contain no locks, elections, queues, scheduled jobs, groups or configurations.';
+    if (recipes.size === 0) state = 'The znodes that you may read contain no recipes.';
   } catch (error) {
     [state, failure] = ['The search has stopped. Load the page again to repeat it.', error];
   }
@@ -194,6 +200,32 @@ function cronJob({ status, instances }) {
 
 function group({ size, members }) {
   return { level: 'good', text: plural(size, 'member'), tables: table(members.map((one) => [one, one.name]), size) };
+}
+
+/** Shows the members that share some work. */
+function team({ size, members }, work) {
+  const { text, tables } = group({ size, members });
+  return { level: size > 0 ? 'good' : 'warn', text: `${work} · ${text}`, tables };
+}
+
+function doubleBarrier({ size, needed, has_begun: hasBegun, members }) {
+  const { text, tables } = group({ size, members });
+  const waits = needed === null ? 'waiting' : `waiting for ${number(needed)}`;
+  return { level: 'good', text: `${text} · ${hasBegun ? 'a round is in progress' : waits}`, tables };
+}
+
+function timeLease({ leases }) {
+  const held = leases.filter((lease) => lease.end_ms > Date.now());
+  if (held.length === 0) return { level: '', text: 'Free' };
+  return {
+    level: 'good',
+    text: held.length === 1 ? `${held[0].id} has it until ${date(held[0].end_ms)}` : plural(held.length, 'holder'),
+    tables: h('div', { class: 'scroll' }, h('table', { 'aria-label': 'Holders' },
+      h('thead', {}, h('tr', {}, ['Holder', 'Until'].map((name) => h('th', { scope: 'col' }, name)))),
+      h('tbody', {}, held.map((lease) => h('tr', { 'data-key': lease.path },
+        h('td', { class: 'text' }, lease.id),
+        h('td', {}, date(lease.end_ms))))))),
+  };
 }
 
 function configuration({ path, kept, revisions, is_staged: isStaged, instances, instance_count: instanceCount }) {

@@ -168,7 +168,7 @@ pub(super) fn distort_reply(
             hide_first_contender(bug, path, names, |name| name);
             match bug {
                 Bug::DoubleBarrierMiscounts if names.len() == 1 => {
-                    names.push("missing-member".into());
+                    names.push("_c_00000000-0000-4000-8000-000000000000-member".into());
                 }
                 Bug::PurgeDeletesRunningJob if path.ends_with("/running") => names.clear(),
                 Bug::WorkerIgnoresPause => names.retain(|name| name != "paused"),
