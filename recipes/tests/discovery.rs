@@ -392,6 +392,30 @@ async fn an_update_applies_once_and_keeps_all_other_bytes() {
 }
 
 #[tokio::test]
+async fn an_update_deletes_the_fields_that_the_payload_reads_and_does_not_write() {
+    #[derive(serde::Serialize, Deserialize)]
+    struct Payload {
+        #[serde(alias = "share")]
+        weight: u32,
+        #[serde(default, skip_serializing)]
+        bonus: u32,
+    }
+    let (_server, zk) = start_with_client().await;
+    let json = r#"{"name":"web","id":"1","payload":{"share":1,"bonus":5,"zone":"a"}}"#;
+    create_foreign_instance(&zk, "1", json).await;
+    let registry = Registry::<Payload>::new(&zk, "/s");
+    for _ in 0..2 {
+        let update = registry.update("web", "1", |web| {
+            let payload = web.payload.as_mut().unwrap();
+            payload.weight += payload.bonus;
+        });
+        assert!(update.await.unwrap());
+    }
+    let expected = r#"{"name":"web","id":"1","payload":{"zone":"a","weight":6}}"#;
+    assert_eq!(zk.get("/s/web/1").await.unwrap().data, expected);
+}
+
+#[tokio::test]
 async fn a_publication_with_a_lost_reply_does_not_undo_a_removal() {
     let (_server, zk, client) = start_direct_and_proxied().await;
     let registry = Registry::new(&client.zk, "/s");

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
-use zk_client::{Error, ErrorKind};
+use zk_client::{Error, ErrorKind, Outcome};
 
 pub(crate) type Result<T, E = ApiError> = std::result::Result<T, E>;
 
@@ -31,6 +31,11 @@ impl From<Error> for ApiError {
                 Some(path) => format!("{path}: {kind}"),
                 None => kind.to_string(),
             },
+        };
+        let text = match (error.applied_part(), error.outcome()) {
+            (Some(part), _) => format!("{text}; {part}"),
+            (None, Outcome::Unknown) => format!("{text} (outcome unknown)"),
+            (None, Outcome::NotApplied) => text,
         };
         Self(status, text)
     }

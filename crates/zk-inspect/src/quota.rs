@@ -134,7 +134,9 @@ pub async fn write_limits(
     // The server keeps the usage in this znode from now on.
     let stats = zk.create(join(&directory, STATS_NODE_NAME), INITIAL_STATS_TEXT);
     match stats.await {
-        Err(error) if error.kind() != ErrorKind::NodeExists => Err(error),
+        Err(error) if error.kind() != ErrorKind::NodeExists => {
+            Err(error.with_applied_part("the limits are written, but not the znode for the usage"))
+        }
         _ => Ok(()),
     }
 }
@@ -144,10 +146,17 @@ pub async fn delete_quota(zk: &Handle, path: &str, version: i32) -> Result<()> {
     let directory = quota_directory(path);
     let limits = zk.delete(join(&directory, LIMITS_NODE_NAME));
     limits.version(version).optional().await?;
-    let stats = zk.delete(join(&directory, STATS_NODE_NAME));
+    let deleted = delete_quota_directory(zk, &directory).await;
+    deleted.map_err(|error| {
+        error.with_applied_part("the limits are deleted, but other znodes of the quota remain")
+    })
+}
+
+async fn delete_quota_directory(zk: &Handle, directory: &str) -> Result<()> {
+    let stats = zk.delete(join(directory, STATS_NODE_NAME));
     stats.optional().await?;
 
-    let mut emptied = directory.as_str();
+    let mut emptied = directory;
     while emptied.len() > QUOTA_PATH.len() {
         match zk.delete(emptied).optional().await {
             Err(error) if error.kind() == ErrorKind::NotEmpty => break,

@@ -33,10 +33,9 @@ use zk_proto::path::parent_of;
 use super::{Provider, ProviderOptions, Registration, RoundRobin, Strategy};
 use crate::cache::child_listing::PAGE_CHILDREN_MAX;
 use crate::error::{Result, is_applied};
-use crate::layout::json::patch_object;
 use crate::layout::{
     ServiceInstance, ServiceType, check_service_instance, child_path, decode_instance,
-    encode_instance, is_reserved_name,
+    encode_instance, is_reserved_name, patch_instance,
 };
 use crate::support::arguments::{check_name, check_path};
 use crate::support::attempts::RetryExt;
@@ -239,7 +238,7 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
             // The owner accepts a change only if it has the time of the owner's registration.
             instance.registration_time_ms = registration_time_ms;
             let new = Json.encode_update(&node.data, &instance)?;
-            let json = patch_object(&node.data, &old, &new)?;
+            let json = patch_instance(&node.data, &old, &new)?;
             if json == node.data {
                 return Ok(true);
             }

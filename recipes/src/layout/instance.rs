@@ -11,11 +11,12 @@ use std::fmt;
 use bytes::Bytes;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 use zk_client::__private::{decode_json, skip_byte_order_mark};
 use zk_client::{Codec, CodecError, Decoder, Json};
 
-use super::json::{read_variant_or_default, set_fields};
+use super::json::{patch_object, read_variant_or_default, set_fields};
 
 /// An instance of a service.
 ///
@@ -294,6 +295,20 @@ pub(crate) fn encode_instance<P: Serialize + DeserializeOwned>(
     instance: &ServiceInstance<P>,
 ) -> Result<Bytes, CodecError> {
     Json.encode_update(&instance.source.0, instance)
+}
+
+/// Applies the difference between `old` and `new` to the stored JSON of an instance. Its payload
+/// also loses the fields that the payload's type has read and does not write, such as an alias.
+pub(crate) fn patch_instance(stored: &[u8], old: &[u8], new: &[u8]) -> crate::Result<Vec<u8>> {
+    #[derive(Serialize, Deserialize)]
+    struct OnlyPayload {
+        payload: Option<Box<RawValue>>,
+    }
+    let select_payload = |instance: &[u8]| {
+        serde_json::to_vec(&decode_json::<OnlyPayload>(instance)?).map_err(CodecError::new)
+    };
+    let patched = patch_object(stored, old, new)?;
+    patch_object(&patched, &select_payload(&patched)?, &select_payload(new)?)
 }
 
 /// Returns JSON for a tool. It has the stored digits, but the ports and the type as a client reads

@@ -45,6 +45,9 @@ pub(crate) fn patch_object(object: &[u8], old: &[u8], new: &[u8]) -> Result<Vec<
     let mut object = object.to_vec();
     for name in names {
         let [old, new] = [&old, &new].map(|fields| fields.get(name).map(|value| value.get()));
+        if old == new {
+            continue;
+        }
         let stored = StoredObject::parse(&object)?;
         if let Some(edit) = stored.edit_field(name, old, new)? {
             object.splice(edit.range, edit.text);
@@ -78,9 +81,6 @@ impl<'a> StoredObject<'a> {
         old: Option<&str>,
         new: Option<&str>,
     ) -> Result<Option<TextEdit>> {
-        if old == new {
-            return Ok(None);
-        }
         let edit = match (self.fields.get(name), new) {
             (None, None) => return Ok(None),
             (None, Some(new)) => self.append_field(name, new),

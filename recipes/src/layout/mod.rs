@@ -35,7 +35,7 @@ pub use instance::{
     ServiceInstance, ServiceType, UriPart, UriSpec, format_instance, is_service_instance,
 };
 pub(crate) use instance::{
-    check_service_instance, decode_instance, encode_instance, is_same_registration,
+    check_service_instance, decode_instance, encode_instance, is_same_registration, patch_instance,
 };
 pub use item::{
     CLAIMS_SUFFIX, INNER_CLAIMS, ItemKey, KAZOO_CLAIMS, KAZOO_ITEMS, QUEUE_FORMATS, QueueFormat,

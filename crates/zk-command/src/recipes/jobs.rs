@@ -366,7 +366,18 @@ async fn change_by_ids(
             text: format!("{id}\t{status}"),
         })?;
     }
-    result?;
+    if let Err(error) = result {
+        let error = CliError::from(error);
+        let changed = outcomes.by_id.values();
+        let changed = changed.filter(|outcome| matches!(outcome, JobOutcome::Changed));
+        return Err(match changed.count() {
+            0 => error,
+            count => {
+                let part = format!("{verb} at least {count} of {} jobs", ids.len());
+                error.after_applied_part(out.is_json(), &part)
+            }
+        });
+    }
     if unchanged == 0 {
         return Ok(());
     }
@@ -409,13 +420,14 @@ async fn change_all(
     bar.finish_and_clear();
 
     let summary = format!("{changed} of {listed} {state} jobs");
-    if result.is_err() && listed > 0 {
+    let result = result.map_err(CliError::from).map_err(|error| {
         let advice = "remove the cause of the error, and run the command again";
-        print_notice(
-            out.is_json(),
-            format_args!("{verb} at least {summary}; {advice}"),
-        );
-    }
+        let part = format!("{verb} at least {summary}; {advice}");
+        match listed {
+            0 => error,
+            _ => error.after_applied_part(out.is_json(), &part),
+        }
+    });
     let refusals = result?.refusals;
     for error in &refusals {
         print_notice(out.is_json(), format_args!("{error}"));
