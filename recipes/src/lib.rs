@@ -152,10 +152,10 @@
 //! and call `next()` again. A stream returns `None` if it cannot continue. `next()` needs no
 //! import, and each stream also implements `futures::Stream`.
 //!
-//! Servers send no events for a znode that the client may not read, and a change of an ACL fires no
-//! watch. So every 30 s, holders, waiters, members and watching consumers read their znodes again,
-//! and a cache checks its root and the number of the root's children. If any other znode of a cache
-//! becomes unreadable, the cache misses its changes until the next connection.
+//! Servers send no events for a znode that the client may not read. So every 30 s, holders,
+//! waiters, members and watching consumers read their znodes again. `zk-server` also reports to a
+//! cache when an ACL hides or reveals a znode. With Apache's server, [a cache](cache#failures) can
+//! miss the changes of a hidden znode until the next connection.
 //!
 //! A server closes the connection if a request exceeds its `jute.maxbuffer`, which is 1 MiB by
 //! default. So the client refuses requests above its own
@@ -210,9 +210,9 @@
 //! A producer reads the ACL that it gives to its items. So if you have chosen an ACL for it, it
 //! needs only `c`, unless the queue has a limit.
 //!
-//! Consumers create `<path>-claims` if they may. If a consumer with `items()` must put an item back
-//! and lacks the permission, it logs a warning and **the item is lost**. Use `deliveries()` for
-//! such a consumer.
+//! Consumers create `<path>-claims` if they may. If you drop a stream of `items()` during a removal,
+//! and it may not put the item back, only the next stream of that queue value can return the item.
+//! Use `deliveries()` for such a consumer.
 //!
 //! ## ACLs of new znodes
 //!
