@@ -7,7 +7,7 @@ python=$PWD/target/ci/python
 export ZK_TESTS_PYTHON=$python/bin/python
 dist=$PWD/target/dist
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
-last_release_commit=7337c03e
+last_release_commit=7bfe0965
 published_crates=(zk-proto zk-text zk-tls zk-sasl zk-survey zk-client zk-recipes zk-server-core zk-storage zk-startup
     zk-inspect zk-console zk-server zk-command zk-testkit-macros zk-testkit)
 # The exit code of a step that this machine cannot run.

@@ -1,5 +1,5 @@
 # Runs the steps of .ci/change-steps.sh as parallel jobs, and tests on macOS and Windows. A tag such
-# as v0.2.0, or a manual start, also runs .ci/release and keeps its files as the artifact "dist".
+# as v0.3.0, or a manual start, also runs .ci/release and keeps its files as the artifact "dist".
 # CONTRIBUTING.md shows how to publish them.
 name: CI
 

@@ -18,7 +18,7 @@ observers: 0
 image:
   registry: ""
   repository: zk-server
-  tag: 0.2.0
+  tag: 0.3.0
   pullPolicy: IfNotPresent
   # Names of secrets.
   pullSecrets: []
