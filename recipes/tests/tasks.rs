@@ -994,7 +994,8 @@ async fn a_time_lease_waits_for_no_lock_and_spares_the_record_of_another_client(
     stalled.ephemeral().sequential().await.unwrap();
     let renewed = or_timeout(lease(&zk, "b").try_acquire()).await.unwrap();
     renewed.unwrap().release().await.unwrap();
-    let released: serde_json::Value = serde_json::from_str(&record.replace("9999", "1970")).unwrap();
+    let released: serde_json::Value =
+        serde_json::from_str(&record.replace("9999", "1970")).unwrap();
     assert_eq!(read_kazoo_fields(&zk, "/l/lease_holder").await, released);
     assert!(
         or_timeout(lease(&zk, "a").try_acquire())

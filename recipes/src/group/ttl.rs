@@ -10,7 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::try_join3;
 use tokio::sync::watch;
-use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 use zk_client::__private::LeafKind;
@@ -20,6 +19,7 @@ use zk_proto::{EphemeralOwner, TTL_MS_MAX};
 
 use super::PersistentNode;
 use crate::error::{Error, Result, is_write_conflict};
+use crate::guard::term::FixedDeadline;
 use crate::layout::{TTL_CHILD, child_path, is_ttl_child};
 use crate::support::arguments::{check_deletable_path, invalid_argument};
 use crate::support::attempts::{Attempt, RetryExt, TaskBackoff, repeat};
@@ -81,7 +81,7 @@ pub struct TtlNode {
 enum KeepAliveMethod {
     TtlRenewal {
         task: AbortOnDropHandle<()>,
-        valid_until: watch::Receiver<Instant>,
+        valid_until: watch::Receiver<FixedDeadline>,
     },
     Ephemeral(PersistentNode),
 }
@@ -113,7 +113,7 @@ impl TtlNode {
             data: data.into_data(),
             ttl,
         };
-        let (sender, valid_until) = watch::channel(now() + ttl);
+        let (sender, valid_until) = watch::channel(FixedDeadline::after(ttl));
         node.create().await?;
         let task =
             AbortOnDropHandle::new(zk.recipe_runtime().spawn(node.renew_periodically(sender)));
@@ -160,7 +160,7 @@ impl TtlNode {
     pub fn is_present(&self) -> bool {
         match &self.keep_alive {
             KeepAliveMethod::TtlRenewal { task, valid_until } => {
-                !task.is_finished() && now() < *valid_until.borrow()
+                !task.is_finished() && now() < valid_until.borrow().earliest_instant()
             }
             KeepAliveMethod::Ephemeral(node) => node.is_present(),
         }
@@ -184,7 +184,7 @@ struct TtlRenewer {
 impl TtlRenewer {
     /// Renews the znode in a loop. After each renewal, sends the time until which the servers keep
     /// the znode to `valid_until`.
-    async fn renew_periodically(mut self, valid_until: watch::Sender<Instant>) {
+    async fn renew_periodically(mut self, valid_until: watch::Sender<FixedDeadline>) {
         let backoff_max = (self.ttl / 20).clamp(BACKOFF_MIN, BACKOFF_MAX);
         let policy = RetryPolicy::until_answered()
             .backoff(BACKOFF_MIN)
@@ -194,12 +194,12 @@ impl TtlRenewer {
         self.zk = self.zk.with_retry(policy.max_connection_losses(u32::MAX));
         let mut backoff = TaskBackoff::new(&self.zk, &self.path);
         loop {
-            let renew_at = *valid_until.borrow() - self.ttl / 2;
+            let renew_at = valid_until.borrow().earliest_instant() - self.ttl / 2;
             tokio::time::sleep_until(renew_at).await;
-            let sent_at = now();
+            let end = FixedDeadline::after(self.ttl);
             let renewed = self.renew().await;
             let Err(error) = renewed else {
-                valid_until.send_replace(sent_at + self.ttl);
+                valid_until.send_replace(end);
                 continue;
             };
 

@@ -413,7 +413,11 @@ async fn propose(zk: Client, path: String, id: String) -> Outcome<SecondHalf> {
 async fn check_directories(zk: &Client, path: &str, names: &[&str]) -> Outcome {
     for name in names {
         let probe = zk.create(format!("{path}/{name}/.zk-probe"), "");
-        let probe = probe.ephemeral().parents(Parents::Persistent).owned().await?;
+        let probe = probe
+            .ephemeral()
+            .parents(Parents::Persistent)
+            .owned()
+            .await?;
         probe.release().await?;
     }
     Ok(())
