@@ -191,7 +191,8 @@ async fn ids_stay_unique_and_registrations_stay_visible() -> Result<()> {
     let other_worker = WorkerIds::new(&b, "/workers").acquire().await?;
     assert!(worker.is_held() && other_worker.id() != worker.id());
     let members = Group::new(&b, "/group").members();
-    assert_eq!(or_timeout(members.ready()).await?.len(), 2);
+    assert_eq!(or_timeout(members.ready()).await?.len(), 1);
+    assert!(b.exists("/group/ttl").await?.is_some());
     let provider = Registry::<()>::new(&b, "/services").provider("web");
     let dns = Ddns::new(&b, "/services");
     or_timeout(try_join(provider.ready(), dns.ready())).await?;

@@ -133,7 +133,8 @@ async fn create_contenders(zk: &Client, label: &str, count: usize) {
 async fn a_reader_does_not_list_the_other_readers() {
     for (layout, label) in [(Layout::Curator, "__READ__"), (Layout::Kazoo, "__rlock__")] {
         let server = TestServer::start().await.unwrap();
-        create_contenders(&connect_to(&server).await, label, 1000).await;
+        let other_readers = connect_to(&server).await;
+        create_contenders(&other_readers, label, 1000).await;
         let (zk, proxy) = connect(&server, true).await;
         let lock = RwLock::with_options(&zk, "/locks", LockOptions::default().layout(layout));
         let _reader = lock.read().await.unwrap();

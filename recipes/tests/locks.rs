@@ -423,13 +423,8 @@ async fn a_client_counts_the_permits_while_it_checks_its_turn() {
         let turn = turn.lock().await.unwrap();
         let semaphore = Semaphore::new(&client.zk, LOCK_DIR, limit);
         let mut acquire = std::pin::pin!(semaphore.acquire());
-        let waits = client
-            .proxy
-            .wait_for_frame(|frame| frame.is_reply(OpCode::GET_DATA));
-        tokio::select! {
-            _ = &mut acquire => panic!("a permit before the turn"),
-            _ = or_timeout(waits) => {}
-        }
+        let waits = run_until_blocked(&client.zk, &mut acquire).await;
+        assert!(waits.is_none(), "a permit before the turn");
         turn.release().await.unwrap();
         client.wait_for_replies().await;
         let replies = client.proxy.pause_frames(zk_testkit::Direction::ToClient);

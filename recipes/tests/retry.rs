@@ -42,9 +42,10 @@ const fn timeout_faults(op: OpCode) -> (usize, OpCode, ErrorCode) {
 #[tokio::test]
 async fn a_persistent_node_pauses_after_temporary_errors() {
     let server = start_server().await;
+    let earlier = ProxiedClient::connect(&server).await;
+    earlier.zk.create("/taken", "").ephemeral().await.unwrap();
     let create_node = async |path, faults| {
         let client = ProxiedClient::connect(&server).await;
-        client.zk.ensure("/taken").await.unwrap();
         let present = async { PersistentNode::new(&client.zk, path, "").ready().await };
         expect_retry_pauses(&client, faults, present).await;
     };

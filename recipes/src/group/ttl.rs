@@ -5,6 +5,7 @@
 //! the owner stops, the child expires first, and then the znode. If a renewal finds no child, the
 //! owner recreates both.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,12 +14,11 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 use zk_client::__private::LeafKind;
-use zk_client::{AsHandle, ErrorKind, Handle, IntoData, Node, RetryPolicy};
-use zk_proto::path::parent_of;
+use zk_client::{AsHandle, ErrorKind, Handle, IntoData, Node, Outcome, Parents, RetryPolicy};
 use zk_proto::{EphemeralOwner, TTL_MS_MAX};
 
 use super::PersistentNode;
-use crate::error::{Error, Result, is_write_conflict};
+use crate::error::{Error, Result};
 use crate::guard::term::FixedDeadline;
 use crate::layout::{TTL_CHILD, child_path, is_ttl_child};
 use crate::support::arguments::{check_deletable_path, invalid_argument};
@@ -221,35 +221,43 @@ impl TtlRenewer {
     }
 
     async fn create(&self) -> Result<()> {
+        let may_have_created = AtomicBool::new(false);
         repeat(&self.zk, || async {
-            match self.write_node_and_child().await {
+            match self.write_node_and_child(&may_have_created).await {
                 Ok(()) => Ok(Attempt::Done(())),
                 // The servers can delete an expired znode between two requests.
-                Err(Error::Client(error)) if is_write_conflict(&error) => Ok(Attempt::Conflict),
+                Err(Error::Client(error)) if is_conflict(&error) => Ok(Attempt::Conflict),
                 Err(error) => Err(error),
             }
         })
         .await
     }
 
-    async fn write_node_and_child(&self) -> Result<()> {
+    /// `may_have_created` records whether an attempt may have left a znode without its child.
+    async fn write_node_and_child(&self, may_have_created: &AtomicBool) -> Result<()> {
         let zk = &self.zk;
+        let create = zk.create(&self.path, self.data.clone()).ttl(self.ttl);
+        let refusal = create.parents(Parents::Persistent).await.err();
+        if refusal
+            .as_ref()
+            .is_none_or(|error| error.outcome() == Outcome::Unknown)
+        {
+            may_have_created.store(true, Ordering::Relaxed);
+        }
+        let is_new = match refusal {
+            Some(error) if error.kind() != ErrorKind::NodeExists => return Err(error.into()),
+            refusal => refusal.is_none(),
+        };
+
         let child = child_path(&self.path, TTL_CHILD);
         let acl = zk.read_leaf_acl(&self.path, LeafKind::Member).await?;
         let create_child = zk.create(&child, "").acl(&*acl).ttl(self.ttl);
-        // The child shows what the znode is, so one transaction creates both.
-        let create = zk.create(&self.path, self.data.clone()).ttl(self.ttl);
-        let Err(error) = zk.txn().op(create).op(create_child.clone()).await else {
+        if is_new {
+            create_child.await?;
             return Ok(());
-        };
-        if error.kind() == ErrorKind::NoNode {
-            zk.ensure(parent_of(&self.path)).await?;
         }
-        if error.kind() != ErrorKind::NodeExists {
-            return Err(error.into());
-        }
-
-        let (node, old_child) = self.read_earlier_node().await?;
+        let may_be_own = may_have_created.load(Ordering::Relaxed);
+        let (node, old_child) = self.read_earlier_node(may_be_own).await?;
         let set = zk.set(&self.path, self.data.clone());
         let txn = zk.txn().op(set.version(node.stat.version));
         if old_child.is_none() {
@@ -267,7 +275,7 @@ impl TtlRenewer {
     }
 
     /// Reads the znode and its child. Fails unless an earlier owner has left them.
-    async fn read_earlier_node(&self) -> Result<(Node, Option<Node>)> {
+    async fn read_earlier_node(&self, may_be_own: bool) -> Result<(Node, Option<Node>)> {
         let child_path = child_path(&self.path, TTL_CHILD);
         let ((_, owner), node, child) = try_join3(
             self.zk.child_pages(&self.path).names_and_owner(),
@@ -280,7 +288,8 @@ impl TtlRenewer {
             None if child.is_some() => true,
             // The child has expired, or never existed. The same data replaces nothing.
             None => {
-                node.stat.cversion != 0 && node.stat.num_children == 0 && node.data == self.data
+                let may_lack_child = node.stat.cversion != 0 || may_be_own;
+                may_lack_child && node.stat.num_children == 0 && node.data == self.data
             }
         };
         if !has_ttl {
@@ -297,6 +306,13 @@ impl TtlRenewer {
         }
         Ok((node, child))
     }
+}
+
+/// Whether the znode or its child has changed since the last request. A repeated create whose first
+/// reply was lost counts too.
+fn is_conflict(error: &zk_client::Error) -> bool {
+    use ErrorKind::{BadVersion, NoNode, NodeExists};
+    matches!(error.kind(), BadVersion | NoNode | NodeExists)
 }
 
 /// The limits of the backoff after a failed renewal.

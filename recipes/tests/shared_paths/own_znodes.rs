@@ -7,6 +7,7 @@ use zk_recipes::{
     AtomicLong, Barrier, ConfigStore, DoubleBarrier, Error, Group, LockOptions, Mutex,
     PersistentNode, Result, Semaphore, TtlNode, WorkerIds,
 };
+use zk_testkit::OpCode;
 
 use crate::common::{ProxiedClient, or_timeout, start_server, start_with_client};
 
@@ -75,7 +76,9 @@ async fn a_ttl_node_replaces_only_the_data_of_an_earlier_owner() {
         assert_eq!(zk.get(&host).await.unwrap().data, "settings");
         assert!(zk.children(&host).await.unwrap().names.is_empty());
 
+        let lost = client.proxy.drop_reply(OpCode::CREATE_TTL);
         drop(TtlNode::create(zk, &flag, "old", HOUR).await.unwrap());
+        or_timeout(lost.wait_until_triggered()).await;
         drop(TtlNode::create(zk, &flag, "new", HOUR).await.unwrap());
         // The child expires before the znode.
         zk.delete(format!("{flag}/touch")).await.unwrap();
