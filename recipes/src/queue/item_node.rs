@@ -14,6 +14,7 @@ use zk_client::{CodecError, ErrorKind, Handle, Node, Outcome, RetryPolicy, Txn, 
 
 use super::state::QueueState;
 use crate::error::{Result, is_write_conflict};
+use crate::layout::is_claim_kind;
 use crate::support::attempts::{Attempt, repeat};
 
 /// The decoding half of a queue's codec.
@@ -36,11 +37,14 @@ impl QueueState {
         decode: &ItemDecoder<T>,
     ) -> Option<ItemNode<T>> {
         let Some(encoded_items) = self.options.format.items_in(&node) else {
-            warn!(
-                path = self.item_path(&name),
-                "ignoring a znode that is no item; an item is persistent, has no children, and has \
-                 the format of its queue"
-            );
+            // The claims of a queue beside this one are expected, and soon gone.
+            if !is_claim_kind(&node.stat) {
+                warn!(
+                    path = self.item_path(&name),
+                    "ignoring a znode that is no item; an item is persistent, has no children, and \
+                     has the format of its queue"
+                );
+            }
             self.skip_item_with_backoff(&name);
             return None;
         };
