@@ -210,9 +210,9 @@
 //! A producer reads the ACL that it gives to its items. So if you have chosen an ACL for it, it
 //! needs only `c`, unless the queue has a limit.
 //!
-//! Consumers create `<path>-claims` if they may. If you drop a stream of `items()` during a removal,
-//! and it may not put the item back, only the next stream of that queue value can return the item.
-//! Use `deliveries()` for such a consumer.
+//! Consumers create `<path>-claims` if they may. If you drop a stream of `items()` during a
+//! removal, and it may not put the item back, only the next stream of that queue value can return
+//! the item. Use `deliveries()` for such a consumer.
 //!
 //! ## ACLs of new znodes
 //!

@@ -207,8 +207,9 @@ impl CronJob {
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for an invalid path or option.
     /// [`Error::ForeignZnode`](crate::Error::ForeignZnode) if the znode at the path is ephemeral or
     /// has other data than a status. That znode stays as it is.
-    /// [`Error::Client`](crate::Error::Client) if the client is closed. After any other error, this
-    /// logs a warning and retries.
+    /// [`Error::Client`](crate::Error::Client) if the client is closed, or if the election would be
+    /// below an ephemeral znode. [`Error::OtherRecipe`](crate::Error::OtherRecipe) if a lock or a
+    /// lease holds the path. After any other error, this logs a warning and retries.
     ///
     /// # Cancel safety
     /// Dropping the future has the effect of a crash: a running attempt counts, and the run is

@@ -25,7 +25,7 @@ use humantime::format_rfc3339;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, Span, error, info_span, warn, warn_span};
-use zk_client::{Handle, Parents};
+use zk_client::{ErrorKind, Handle, Parents};
 
 use super::job_node::{JobNode, read_status};
 use super::status::{CLOCK_STEP_MAX, CronStatus, DueAttempt};
@@ -65,6 +65,10 @@ where
                 // The term has logged its loss.
                 Ok(()) | Err(Error::Lost(_)) => {}
                 Err(error @ (Error::ForeignZnode { .. } | Error::OtherRecipe { .. })) => {
+                    return Err(error);
+                }
+                // The ephemeral znode of somebody else is where the job needs a directory.
+                Err(error) if error.kind() == Some(&ErrorKind::NoChildrenForEphemerals) => {
                     return Err(error);
                 }
                 Err(error) => {

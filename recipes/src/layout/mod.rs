@@ -56,7 +56,7 @@ pub(crate) use semaphore::{is_protected_lease_name, lease_label, parse_lease_lim
 pub use table::{LAYOUTS, RecipeKind, RecipeLayout};
 pub(crate) use tasks::{
     COMMIT_INBOXES, COMMIT_PROPOSALS, COMMIT_SITES, POOL_PROGRESS, POOL_WORKERS, is_inbox_entry,
-    is_task_node,
+    is_task_node, is_worker_node,
 };
 pub use tasks::{PARTITIONER_LOCKS, PARTITIONER_MEMBERS, POOL_MEMBERS, POOL_TASKS};
 

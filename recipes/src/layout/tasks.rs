@@ -38,9 +38,22 @@ pub(super) fn is_kazoo_member_name(name: &str) -> bool {
         .is_some_and(|(uuid, _)| is_hex_uuid(uuid))
 }
 
-/// Whether a znode can be a task. Each of its fields is optional, so that a person can write one.
+/// Whether a znode is a member of a partitioner or a pool. A persistent znode belongs to no running
+/// process, and nor does the client of another recipe do the work that it would get.
+pub(crate) fn is_worker_node(name: &str, data: &[u8], stat: &Stat, has_kazoo_layout: bool) -> bool {
+    let fits = match has_kazoo_layout {
+        true => is_kazoo_member_name(name),
+        false => parse_object(data).is_some(),
+    };
+    fits && stat.ephemeral_owner != 0
+}
+
+/// Whether a znode is a task. Each of its fields is optional, so that a person can write one. An
+/// object with only other fields is the data of somebody else.
 pub(crate) fn is_task_node(data: &[u8], stat: &Stat) -> bool {
-    stat.ephemeral_owner == 0 && parse_object(data).is_some()
+    let is_field = |name: &String| matches!(name.as_str(), "data" | "standby" | "paused");
+    let fits = parse_object(data).is_some_and(|task| task.is_empty() || task.keys().any(is_field));
+    fits && stat.ephemeral_owner == 0
 }
 
 /// Whether the data has the fields that a pool always writes.

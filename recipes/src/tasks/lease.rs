@@ -61,8 +61,8 @@ options! {
     TimeLeaseOptions {
         /// Sets how many clients can have a lease at the same time, at most 1,000. With this
         /// option, the znodes are compatible with kazoo's `MultiNonBlockingLease`. Default: one
-        /// client, compatible with kazoo's `NonBlockingLease`. If the holders have different counts,
-        /// the lowest one applies. Either all clients have a count, or none.
+        /// client, compatible with kazoo's `NonBlockingLease`. If the holders have different
+        /// counts, the lowest one applies. Either all clients have a count, or none.
         count(u32): Option<u32> = None;
         /// Sets the maximum difference between the clocks of the servers, and of kazoo's clients.
         /// After the holder's lease has ended, other clients wait for this time before they can get
@@ -97,8 +97,8 @@ options! {
 ///
 /// A client takes the lease over from another client with the same id, as during a restart. The
 /// guard of that client ends with [`LossReason::TakenOver`] as soon as it sees the new record, and
-/// its [`commit`](Term::commit) fails at once. If a deployment changes the ids, the old id keeps the
-/// lease until its end.
+/// its [`commit`](Term::commit) fails at once. If a deployment changes the ids, the old id keeps
+/// the lease until its end.
 ///
 /// The fencing token grows with each renewal. A lost connection or an expired session does not end
 /// the lease. When its time is over, [`lost`](Term::lost) returns [`LossReason::TimedOut`].
@@ -273,8 +273,8 @@ impl TimeLease {
         result
     }
 
-    /// Whether the other holders at the time `clock` leave a lease for this client, by its own count
-    /// and by each of theirs.
+    /// Whether the other holders at the time `clock` leave a lease for this client, by its own
+    /// count and by each of theirs.
     async fn has_room(&self, zk: &Handle, clock: SystemTime) -> Result<bool> {
         let path = &*self.path;
         let children = &list_or_empty(&zk, path).await?;

@@ -149,7 +149,7 @@ impl TaskPool {
     /// # Errors
     /// [`Error::InvalidArgument`] if `name` is not the name of a znode. [`Error::Client`] if a
     /// server refuses the request. [`Error::ForeignZnode`] if the task's znode is ephemeral or has
-    /// no JSON object, or if `<path>/tasks` has data.
+    /// other data, or if `<path>/tasks` has data.
     ///
     /// # Cancel safety
     /// If you drop the future, the task may have been published.
@@ -258,7 +258,7 @@ impl TaskPool {
         match &task {
             Some(node) if !is_task_node(&node.data, &node.stat) => Err(Error::ForeignZnode {
                 path: path.to_owned(),
-                expected: "a task, which is persistent and has a JSON object",
+                expected: "a task, which is persistent and has the JSON of a Task",
             }),
             _ => Ok((stat, task)),
         }

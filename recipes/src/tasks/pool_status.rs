@@ -15,7 +15,9 @@ use super::worker_group::member_id;
 use super::{Standby, Task, TaskPool};
 use crate::error::Result;
 use crate::fencing_token::FencingToken;
-use crate::layout::{Layout, POOL_MEMBERS, POOL_TASKS, child_path, is_reserved_name};
+use crate::layout::{
+    Layout, POOL_MEMBERS, POOL_TASKS, child_path, is_reserved_name, is_worker_node,
+};
 use crate::support::arguments::check_path;
 use crate::support::stale_reads::read_after_sync;
 
@@ -164,7 +166,9 @@ impl TaskPool {
         let mut ids = Vec::new();
         let mut declines = Declines::default();
         while let Some((node, name)) = reads.next().await {
-            if let Some(node) = node?.filter(|node| node.stat.ephemeral_owner != 0) {
+            if let Some(node) = node?
+                && is_worker_node(&name, &node.data, &node.stat, has_kazoo_layout)
+            {
                 declines.add_member(&name, &node.data).await;
                 ids.push(member_id(&name, has_kazoo_layout).to_owned());
             }

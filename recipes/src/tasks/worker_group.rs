@@ -16,7 +16,7 @@ use super::member_record::{ItemsDigest, MemberRecord};
 use crate::cache::znode_cache::{CacheOptions, CacheScope, ZnodeCache};
 use crate::error::Result;
 use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
-use crate::layout::{Layout, child_path};
+use crate::layout::{Layout, child_path, is_worker_node};
 use crate::lock::options::LockOptions;
 use crate::support::arguments::{check_duration, check_name};
 use crate::support::environment::rng;
@@ -134,8 +134,9 @@ impl WorkerGroup {
         let snapshot = self.members.snapshot();
         let ids = snapshot
             .iter()
-            // A persistent znode belongs to no running process, so nobody would do its work.
-            .filter(|node| node.stat().ephemeral_owner != 0)
+            .filter(|node| {
+                is_worker_node(node.name(), node.data(), node.stat(), self.has_kazoo_layout)
+            })
             .map(|node| member_id(node.name(), self.has_kazoo_layout).to_owned());
         let mut ids = ids.collect::<Vec<_>>();
         ids.sort_unstable();

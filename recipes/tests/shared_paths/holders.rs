@@ -15,13 +15,13 @@ use zk_recipes::{
 };
 use zk_testkit::OpCode;
 
+use super::HEX_UUID;
 use crate::common::{
     ProxiedClient, connect_to, next_session, or_timeout, run_until_blocked,
     start_direct_and_proxied, start_server, start_with_client, use_test_runtime,
 };
 
 const HOUR: Duration = Duration::from_hours(1);
-const HEX_UUID: &str = "0d31d2f43f434d0b8f071e5b41a1d0a7";
 
 #[track_caller]
 fn assert_other_recipe<T>(result: Result<T>, expected: &str) {

@@ -19,6 +19,9 @@ use crate::common::{
 /// Most of the time of a pair is spent in round trips, or in the wait for a scheduled run.
 const PAIRS_IN_FLIGHT: usize = 128;
 
+/// kazoo gives such names to the members of a barrier, and to permits.
+const HEX_UUID: &str = "0d31d2f43f434d0b8f071e5b41a1d0a7";
+
 /// Two users below one root. The first one begins, the second one runs to its end, and then the
 /// first one finishes.
 #[derive(Debug, Clone)]
@@ -39,6 +42,18 @@ fn places_around(user: User) -> Vec<String> {
     places
 }
 
+/// Whether the name, the kind and the data of `inner` at this place are those of a part of `outer`.
+/// No client can tell the two apart.
+fn is_same_znode(outer: User, inner: User, place: &str) -> bool {
+    match (outer, inner) {
+        (User::Jobs, User::Barrier) => place == "/p/paused",
+        (User::DoubleBarrier, User::Barrier) => place == "/p/ready",
+        (User::DoubleBarrier, User::EphemeralText | User::Node) => place.ends_with(HEX_UUID),
+        (User::Cron, User::Mutex | User::Latch) => place == "/p/cron-election",
+        _ => false,
+    }
+}
+
 fn generate_pairs() -> Vec<Pair> {
     let mut pairs = Vec::new();
     for outer in User::ALL {
@@ -46,6 +61,9 @@ fn generate_pairs() -> Vec<Pair> {
             for inner in User::ALL {
                 let first = (outer, "/p".to_owned());
                 let second = (inner, place.clone());
+                if is_same_znode(outer, inner, &place) {
+                    continue;
+                }
                 if place != "/p" {
                     pairs.push(Pair {
                         first: second.clone(),

@@ -20,6 +20,8 @@ use zk_recipes::{
     Schedule, Semaphore, ServiceInstance, TaskPool, TimeLease, TtlNode, TwoPhaseCommit, WorkerIds,
 };
 
+use super::HEX_UUID;
+
 const HOUR: Duration = Duration::from_hours(1);
 
 /// A recipe, or an application with a znode of its own.
@@ -133,7 +135,7 @@ impl User {
         match self {
             Self::Mutex => &["lock-0000000000"],
             Self::Semaphore => &["leases/lease-0000000000", "locks/lock-0000000000"],
-            Self::DoubleBarrier | Self::KazooSemaphore => &["0d31d2f43f434d0b8f071e5b41a1d0a7"],
+            Self::DoubleBarrier | Self::KazooSemaphore => &[HEX_UUID],
             Self::Queue => &["queue-0000000007"],
             Self::Fleet => &["left/1"],
             Self::Service => &["web", "web/a"],
