@@ -57,14 +57,21 @@ pub async fn read_holders(zk: &dyn TreeReader, path: &str) -> Result<Option<Hold
     }
     let children = &list_directory(zk, path).await?;
     let znode = ListedZnode { zk, path, children };
-    for kind in [RecipeKind::Semaphore, RecipeKind::KazooSemaphore] {
-        if let Some(layout) = layout_of_semaphore(kind)
-            && kind.is_at(znode).await?
-        {
-            return read_semaphore(zk, path, layout).await.map(Some);
+    // A recipe with a holder comes before the remains of another one.
+    let mut kind = RecipeKind::find_holder(znode).await?;
+    for idle in [
+        RecipeKind::Semaphore,
+        RecipeKind::KazooSemaphore,
+        RecipeKind::CronJob,
+    ] {
+        if kind.is_none() && idle.is_at(znode).await? {
+            kind = Some(idle);
         }
     }
-    if RecipeKind::CronJob.is_at(znode).await? {
+    if let Some(layout) = kind.and_then(layout_of_semaphore) {
+        return read_semaphore(zk, path, layout).await.map(Some);
+    }
+    if kind == Some(RecipeKind::CronJob) {
         let election = join(path, CRON_ELECTION);
         let candidates = list_directory(zk, &election).await?;
         let holders = read_lock(zk, &election, &candidates.names).await?;

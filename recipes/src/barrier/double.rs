@@ -236,7 +236,7 @@ impl DoubleBarrier {
             let is_last = parent.pzxid == arrived;
             if may_suffice && !is_last {
                 match timeout(LAST_MEMBER_TIMEOUT, &mut created).await {
-                    Ok(Ok(WatchEvent::Created { .. })) => return Ok(Attempt::Done(true)),
+                    Ok(Ok(WatchEvent::Created { .. })) => return confirm_round(zk, &ready).await,
                     Ok(_) => continue,
                     Err(_elapsed) => {}
                 }
@@ -248,7 +248,9 @@ impl DoubleBarrier {
                     RoundStart::TooFewMembers => {}
                     // The new child can be "ready". Its event has arrived before the reply.
                     RoundStart::NewChild => match created.now_or_never() {
-                        Some(Ok(WatchEvent::Created { .. })) => return Ok(Attempt::Done(true)),
+                        Some(Ok(WatchEvent::Created { .. })) => {
+                            return confirm_round(zk, &ready).await;
+                        }
                         _ => return Ok(Attempt::Conflict),
                     },
                 }
@@ -257,10 +259,8 @@ impl DoubleBarrier {
             if waiting == Waiting::Refused {
                 return Ok(Attempt::Done(false));
             }
-            // Trust the event. Another read could miss "ready", because kazoo deletes it when it
-            // begins to leave.
             if let Some(Ok(WatchEvent::Created { .. })) = wait_for_event(created).await {
-                return Ok(Attempt::Done(true));
+                return confirm_round(zk, &ready).await;
             }
         }
     }
@@ -292,6 +292,15 @@ impl DoubleBarrier {
             _ => Err(error.into()),
         }
     }
+}
+
+/// Follows the event for the creation of "ready", which can also be the znode of an application. If
+/// the znode is gone, the event counts, because kazoo deletes "ready" when it begins to leave.
+async fn confirm_round(zk: &Handle, ready: &str) -> Result<Attempt<bool>> {
+    if let Some(stat) = zk.exists(ready).await? {
+        check_is_round_flag(zk, ready, &stat).await?;
+    }
+    Ok(Attempt::Done(true))
 }
 
 /// The result of an attempt to begin a round.

@@ -268,11 +268,25 @@ impl RecipeKind {
     /// As [`is_at`](Self::is_at).
     pub async fn recognize(znode: ListedZnode<'_>) -> Result<Option<Self>> {
         for layout in &LAYOUTS {
-            if (layout.recognizer)(znode).await? {
-                return Ok(Some(layout.kind));
+            if !(layout.recognizer)(znode).await? {
+                continue;
             }
+            // The remains of a semaphore, for example, must not hide the holder of a lock.
+            let holder = match layout.holder_check {
+                Some(_) if layout.kind != Self::Lock => Self::find_holder(znode).await?,
+                _ => None,
+            };
+            return Ok(Some(holder.unwrap_or(layout.kind)));
         }
         Ok(None)
+    }
+
+    /// Returns the recipe whose client holds the path of the znode with its session.
+    ///
+    /// # Errors
+    /// As [`is_at`](Self::is_at).
+    pub async fn find_holder(znode: ListedZnode<'_>) -> Result<Option<Self>> {
+        Self::find_other_holder(znode, &[Self::TimeLease], SystemTime::UNIX_EPOCH).await
     }
 
     /// Returns a recipe, other than the `own` ones, whose client holds the path of the znode at

@@ -9,7 +9,9 @@ use zk_recipes::{
 };
 use zk_testkit::OpCode;
 
-use crate::common::{ProxiedClient, or_timeout, start_server, start_with_client};
+use crate::common::{
+    ProxiedClient, or_timeout, run_until_blocked, start_server, start_with_client, use_test_runtime,
+};
 
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -48,6 +50,7 @@ async fn a_barrier_leaves_a_value_alone_and_removes_the_barrier_of_curator() {
 
 #[tokio::test]
 async fn a_double_barrier_cleans_up_after_curator_but_leaves_a_value_alone() {
+    use_test_runtime();
     let (_server, zk) = start_with_client().await;
     for (path, data) in [("/curator/ready", "::1"), ("/app/ready", "true")] {
         let create = zk.create(path, data).parents(Parents::Persistent);
@@ -61,6 +64,12 @@ async fn a_double_barrier_cleans_up_after_curator_but_leaves_a_value_alone() {
         .unwrap();
     assert_foreign(DoubleBarrier::new(&zk, "/app", 1).enter().await);
     assert_eq!(zk.get("/app/ready").await.unwrap().data, "true");
+
+    let barrier = DoubleBarrier::new(&zk, "/later", 2);
+    let mut waiting = Box::pin(barrier.enter());
+    assert!(run_until_blocked(&zk, &mut waiting).await.is_none());
+    zk.create("/later/ready", "true").await.unwrap();
+    assert_foreign(or_timeout(waiting).await);
 }
 
 #[tokio::test]

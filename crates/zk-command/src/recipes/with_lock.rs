@@ -81,7 +81,7 @@ pub(crate) enum RwlockMode {
 /// Options of `semaphore`.
 #[derive(Debug, Args)]
 pub(crate) struct SemaphoreArgs {
-    /// The number of permits. All clients must use the same
+    /// The number of permits. If the holders differ, the lowest one applies
     #[arg(long, value_name = "N")]
     pub(crate) limit: u32,
     #[command(flatten)]

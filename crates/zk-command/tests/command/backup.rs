@@ -242,6 +242,12 @@ async fn a_restored_server_refuses_clients_for_the_printed_time() {
             .await;
         assert_eq!(run.json()[0]["start_delay_ms"], delay_ms);
     }
+    // A lower limit of the timeouts does not shorten the wait for the earlier sessions.
+    let shorter = config.replace("3600000", "40000");
+    fs::write(test.path("zoo.cfg"), shorter).unwrap();
+    let run = test.zk("restore b --config zoo.cfg --overwrite --json");
+    let delay_ms = run.await.json()[0]["start_delay_ms"].as_u64().unwrap();
+    assert!(delay_ms > 3_000_000, "{delay_ms}");
     test.server.resume().await.unwrap();
     let srvr = test.server.send_four_letter_word("srvr").await.unwrap();
     assert!(srvr.contains("not currently serving"), "{srvr}");

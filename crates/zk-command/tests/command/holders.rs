@@ -374,3 +374,15 @@ async fn the_command_and_the_console_find_barriers_leases_partitioners_and_idle_
     let start = "time lease /c: 1 holding\n\nholder   pod-1\nuntil    ";
     assert!(lease.text().starts_with(start), "{lease:?}");
 }
+
+#[tokio::test]
+async fn the_remains_of_a_semaphore_hide_no_holder_of_a_lock() {
+    let server = TestServer::start().await.unwrap();
+    let zk = server.client().await.unwrap();
+    let permit = Semaphore::new(&zk, "/p", 2).acquire().await.unwrap();
+    permit.release().await.unwrap();
+    let mutex = Mutex::with_options(&zk, "/p", LockOptions::default().data("holder"));
+    let _guard = mutex.lock().await.unwrap();
+    assert_eq!(summarize(&read_report(&server, "/p").await), "lock holder|");
+    expect_output(&server, "recipes", "/p\tlock\t1 holding, 0 waiting\n").await;
+}

@@ -22,7 +22,7 @@ use zk_server_core::SnapshotView;
 use zk_server_core::tree::{RecoveredState, Tree};
 use zk_storage::{
     FileSystem, InstallError, IoError, RealFileSystem, RestoreTarget, SnapshotReadError,
-    StoredHistory, StoredHistoryError,
+    StartDelay, StoredHistory, StoredHistoryError,
 };
 
 use crate::SnapshotViewSource;
@@ -277,12 +277,18 @@ impl Backup {
 /// session timeout in its data, and at least 40 s if `timeout_max` allows that.
 ///
 /// It is `timeout_max` if the data is unreadable, or if an earlier restore may have removed the
-/// sessions.
+/// sessions. It is never shorter than the rest of that restore's delay.
 #[must_use]
 pub fn default_start_delay(data_dir: &Path, log_dir: &Path, timeout_max: Duration) -> Duration {
-    match longest_session_timeout(data_dir, log_dir) {
+    let for_sessions = match longest_session_timeout(data_dir, log_dir) {
         Some(longest) => longest.max(SESSION_WAIT_MIN.min(timeout_max)),
         None => timeout_max,
+    };
+    let fs = Arc::new(RealFileSystem);
+    match StartDelay::read(fs, data_dir, Zxid(i64::MAX), timeout_max) {
+        Ok(Some(earlier)) => for_sessions.max(earlier.remaining()),
+        Ok(None) => for_sessions,
+        Err(_unreadable) => for_sessions.max(timeout_max),
     }
 }
 
