@@ -197,6 +197,7 @@ impl User {
     }
 }
 
+#[expect(clippy::needless_pass_by_value, reason = "callers pass temporaries")]
 fn expect<T: PartialEq + std::fmt::Debug>(found: T, expected: T) -> Outcome {
     match found == expected {
         true => Ok(()),
