@@ -233,7 +233,7 @@ async fn original_items_do_not_hinder_raising_the_counter() {
     add_items(&test.client, "old", 2..4).await;
     test.back_up("b").await.text();
     test.server.stop().await.unwrap();
-    let go_back = "restore early --config zoo.cfg --overwrite";
+    let go_back = "restore early --config zoo.cfg --overwrite --start-delay 0";
     test.zk(go_back).await.text();
     test.server.resume().await.unwrap();
     test.zk(&format!("{RESTORE} --existing keep")).await.text();
