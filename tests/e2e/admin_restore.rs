@@ -327,9 +327,7 @@ fn a_bad_upload_changes_nothing() {
     assert_eq!(ensemble.mntr_stats(1).number("restore_error_count"), 6);
     assert!(!ensemble.data_dir(1).join("restore.upload").exists());
     let args = [SUPER_USER, "--data-binary", "@bad.zk"];
-    assert_eq!(
-        curl(&ensemble, 1, "restore?allow_inconsistent=true", &args).0,
-        200
-    );
+    let command = format!("restore?{NO_DELAY}&allow_inconsistent=true");
+    assert_eq!(curl(&ensemble, 1, &command, &args).0, 200);
     assert!(read_synced_tree(ensemble.address(1)).contains_key("/ccgore"));
 }

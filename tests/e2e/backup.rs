@@ -135,8 +135,10 @@ fn members_wait_after_a_restore_and_an_empty_majority_waits_with_them() {
         ensemble.wipe_data(sid);
         ensemble.spawn(sid);
     }
-    ensemble.wait_until_serving(&[2, 3], DELAY + WAIT_MAX);
+    let majority_serves = || ensemble.status(2).is_some() || ensemble.status(3).is_some();
+    wait_for_value("a server of the empty majority", &true, majority_serves);
     assert!(before_restore.elapsed() >= DELAY);
+    ensemble.wait_until_all_serve(WAIT_MAX);
     assert!(tree_of(&ensemble, 2).contains_key("/app/key"));
 }
 

@@ -56,9 +56,9 @@ fn a_link_to_an_item_leads_to_the_file_that_defines_it() {
             let code = fs::read_to_string(document.parent().unwrap().join(target)).unwrap();
             let words = code.split(|c: char| !c.is_alphanumeric() && c != '_');
             let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
-            let is_there = words
-                .windows(2)
-                .any(|pair| ["fn", "struct", "enum"].contains(&pair[0]) && pair[1] == name);
+            let is_there = words.windows(2).any(|pair| {
+                ["fn", "struct", "enum", "static"].contains(&pair[0]) && pair[1] == name
+            });
             assert!(is_there, "{}: no {name} in {target}", document.display());
         }
     }
