@@ -929,6 +929,18 @@ async fn a_failing_item_moves_alone_and_returns_when_the_decline_expires() {
 }
 
 #[tokio::test]
+async fn the_removal_of_a_task_keeps_the_data_of_the_directory() {
+    let (_server, zk) = start_with_client().await;
+    let pool = task_pool(&zk);
+    pool.publish("a", &Task::new("x")).await.unwrap();
+    zk.set("/t/tasks", "a remark").await.unwrap();
+    pool.remove("a").await.unwrap();
+    let directory = zk.get("/t/tasks").await.unwrap();
+    assert_eq!(directory.data, "a remark");
+    assert_eq!(directory.stat.num_children, 0);
+}
+
+#[tokio::test]
 async fn a_change_of_a_task_keeps_unknown_fields() {
     let (_server, zk) = start_with_client().await;
     let pool = task_pool(&zk);

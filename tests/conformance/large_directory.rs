@@ -26,6 +26,8 @@ const VISITS_WITHOUT_YIELD_MAX: u64 = 500;
 /// A recipe shares its thread while it loads, compares and removes many entries. After a reconnect
 /// with one deletion, it receives only a small part of the names.
 pub(super) fn many_entries_block_no_thread(cell: &mut TableCell) -> Result<Verdict> {
+    // A fleet reports only ephemeral znodes. In a pool, such members would take all the work.
+    let is_fleet = cell.name.starts_with("Fleet");
     cell.run(async |mut run| {
         run.steps(&[Prepare, Start]).await?;
         // Short-lived znodes, such as the votes on a proposal, are no entries.
@@ -41,7 +43,8 @@ pub(super) fn many_entries_block_no_thread(cell: &mut TableCell) -> Result<Verdi
             .collect();
         let mut creations = run.admin.txn();
         for path in &paths {
-            creations = creations.create(path, &data);
+            let create = run.admin.create(path, &data);
+            creations = creations.op(if is_fleet { create.ephemeral() } else { create });
         }
         creations.await?;
         expect_yields(run.steps(&[Start]))

@@ -3,7 +3,7 @@
 //! A write to a connection blocks the thread until the server has replied and all watch events have
 //! arrived. So nothing is on its way when the runtime is idle and advances its paused clock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::pin::Pin;
@@ -18,7 +18,7 @@ use zk_client::{Connect, Transport, async_trait};
 use zk_proto::path::parent_of;
 use zk_proto::{
     Acl, ConnectResponse, Create, CreateMode, ErrorCode, ExtendedOp, MultiOp, MultiResult, OpCode,
-    Reader, Record, ReplyHeader, Request, RequestHeader, Response, SessionId, Xid, Zxid,
+    Perms, Reader, Record, ReplyHeader, Request, RequestHeader, Response, SessionId, Xid, Zxid,
     split_frame, write_frame,
 };
 
@@ -57,6 +57,8 @@ pub(super) struct NetworkState {
     pub(super) znodes: BTreeMap<String, Znode>,
     /// The path and the ACL of every znode that the subject has ever created.
     pub(super) created: Vec<(String, Vec<Acl>)>,
+    /// The path of every container that a client has ever created.
+    pub(super) containers: BTreeSet<String>,
     pub(super) closed_sessions: Vec<SessionId>,
     /// The length of all replies to the subject.
     pub(super) reply_bytes: usize,
@@ -97,6 +99,14 @@ impl Network {
 }
 
 impl NetworkState {
+    /// Returns `true` if `actual` is `expected`. The ACL of a container may lack WRITE.
+    pub(super) fn is_same_acl(&self, path: &str, actual: &[Acl], expected: &[Acl]) -> bool {
+        let with_write = |entry: &Acl| Acl::new(entry.perms | Perms::WRITE, entry.id.clone());
+        let is_container = self.containers.contains(path);
+        actual == expected
+            || is_container && Vec::from_iter(actual.iter().map(with_write)) == expected
+    }
+
     /// Cuts all connections of the subject, and answers none of its attempts to connect.
     pub(super) fn take_subject_offline(&mut self) {
         self.is_subject_offline = true;
@@ -310,8 +320,12 @@ impl NetworkState {
         if role == Role::Subject {
             self.created.push((path.clone(), create.acl.clone()));
         }
+        let mode = create.mode().unwrap();
+        if mode == CreateMode::Container {
+            self.containers.insert(path.clone());
+        }
         let znode = Znode {
-            mode: create.mode().unwrap(),
+            mode,
             creator,
             had_children: false,
             was_created_empty: create.data.as_ref().is_none_or(Bytes::is_empty),

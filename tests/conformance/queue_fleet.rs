@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use zk_client::Handle;
 use zk_recipes::job_queue::{JobQueueOptions, JobState};
 use zk_recipes::queue::{Delivery, QueueFormat, QueueOptions};
+use zk_recipes::simulation::time_of_day;
 use zk_recipes::{DelayQueue, Job, JobQueue, PriorityQueue, Queue};
 
 use super::Verdict::{self, Empty};
@@ -254,8 +255,8 @@ impl QueueFleet {
             QueueKind::Plain => Queue::new(zk, path).put("").await?,
             QueueKind::Priority => priority_queue(zk, path).put(1, "").await?,
             QueueKind::Delay => {
-                let queue = DelayQueue::new(zk, path);
-                queue.put_after(Duration::ZERO, "").await?;
+                // The time of day stands still in a run, so it never reaches the ensemble's.
+                DelayQueue::new(zk, path).put_at(time_of_day(), "").await?;
             }
         }
         self.pass_time(Duration::ZERO).await;

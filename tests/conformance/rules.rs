@@ -281,10 +281,11 @@ pub(super) fn the_acl_protects_every_znode(cell: &mut TableCell) -> Result<Verdi
                 }
             }
             run.steps(&[Prepare, Start, Work, Stop]).await?;
-            for (path, actual) in &run.network.state().created {
+            let state = run.network.state();
+            for (path, actual) in &state.created {
                 // Markers belong to the session, which does not know the options.
                 ensure!(
-                    *actual == acl || is_in_options && is_marker(path),
+                    state.is_same_acl(path, actual, &acl) || is_in_options && is_marker(path),
                     "{path} has {actual:?}"
                 );
             }
@@ -310,6 +311,11 @@ pub(super) fn foreign_data_stays(cell: &mut TableCell) -> Result<Verdict> {
                 continue;
             };
             if node.data.is_empty() && node.stat.num_children > 0 {
+                if run.network.state().containers.contains(&path) {
+                    // The containers of Curator and kazoo take data.
+                    let open = [Acl::new(Perms::ALL, Id::anyone())];
+                    run.admin.set_acl(&*path, open).await?;
+                }
                 run.admin.set(&*path, BYTES).await?;
                 directories.push(path);
             } else if let Ok(Value::Object(mut object)) = serde_json::from_slice(&node.data)

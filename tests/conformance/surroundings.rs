@@ -59,7 +59,8 @@ pub(super) fn derived_znodes_follow_the_path(cell: &mut TableCell) -> Result<Ver
                     continue;
                 };
                 let is_derived = path != run.root && follows_the_path(&recipe, &path);
-                ensure!(!is_derived || actual == acl, "{path} has {actual:?}");
+                let is_same = run.network.state().is_same_acl(&path, &actual, &acl);
+                ensure!(!is_derived || is_same, "{path} has {actual:?}");
             }
         }
         Ok(())

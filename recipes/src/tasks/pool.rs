@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use zk_client::__private::{AclRule, decode_json};
-use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, Stat, Txn, TxnResult};
+use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, Txn, TxnResult};
 
 use super::guard_stream::{guard_stream, stream_guards};
 use super::member_handlers::run_handlers;
@@ -219,8 +219,8 @@ impl TaskPool {
             zk.sync(&path).await?;
             // The version of a task starts at zero again after a removal, so it cannot reveal one.
             // Each removal increments the version of the directory, so check that too.
-            let (directory_stat, old) = self.read_for_change(&path).await?;
-            let removals = directory_stat.map(|stat| stat.version);
+            let (directory_node, old) = self.read_for_change(&path).await?;
+            let removals = directory_node.map(|node| node.stat.version);
             let Some(json) = change(old.as_ref())? else {
                 return Ok(false);
             };
@@ -243,15 +243,16 @@ impl TaskPool {
         }
     }
 
-    /// Reads the directory of the tasks, and then the task at `path`. A change writes both, so this
-    /// fails if one of them does not fit.
-    async fn read_for_change(&self, path: &str) -> Result<(Option<Stat>, Option<Node>)> {
-        let directory = self.subdirectory_path(POOL_TASKS);
-        let stat = self.zk.exists(&directory).await?;
-        if stat.is_some_and(|stat| stat.data_length > 0 || stat.ephemeral_owner != 0) {
+    /// Reads the directory of the tasks, and then the task at `path`. Fails if one of them does not
+    /// fit.
+    async fn read_for_change(&self, path: &str) -> Result<(Option<Node>, Option<Node>)> {
+        let directory_path = self.subdirectory_path(POOL_TASKS);
+        let directory = self.zk.get(&directory_path).optional().await?;
+        let is_ephemeral = |node: &Node| node.stat.ephemeral_owner != 0;
+        if directory.as_ref().is_some_and(is_ephemeral) {
             return Err(Error::ForeignZnode {
-                path: directory,
-                expected: "the directory of a pool's tasks, which has no data",
+                path: directory_path,
+                expected: "the directory of a pool's tasks, which is persistent",
             });
         }
         let task = self.zk.get(path).optional().await?;
@@ -260,7 +261,7 @@ impl TaskPool {
                 path: path.to_owned(),
                 expected: "a task, which is persistent and has the JSON of a Task",
             }),
-            _ => Ok((stat, task)),
+            _ => Ok((directory, task)),
         }
     }
 
@@ -279,23 +280,24 @@ impl TaskPool {
         let paths = self.checked_task_paths(name)?;
         loop {
             self.zk.sync(&self.path).await?;
-            let (_, Some(task)) = self.read_for_change(&paths.task).await? else {
+            let (Some(directory), Some(task)) = self.read_for_change(&paths.task).await? else {
                 return Ok(());
             };
-            match self.try_remove(&paths, task.stat.version).await {
+            match self.try_remove(&paths, directory, task.stat.version).await {
                 Err(Error::Client(error)) if is_write_conflict(&error) => {}
                 removed => return removed,
             }
         }
     }
 
-    async fn try_remove(&self, paths: &TaskPaths, version: i32) -> Result<()> {
+    async fn try_remove(&self, paths: &TaskPaths, directory: Node, version: i32) -> Result<()> {
         let zk = &self.zk;
-        // The version of the directory counts the removals.
+        // The version of the directory counts the removals. Its data stays.
+        let count = zk.set(self.subdirectory_path(POOL_TASKS), directory.data);
         let removal = zk
             .txn()
             .op(zk.delete(&paths.task).version(version))
-            .set(self.subdirectory_path(POOL_TASKS), "");
+            .op(count.version(directory.stat.version));
         if zk.exists(&paths.progress).await?.is_some() {
             removal.delete(&paths.progress).commit_once().await?;
             return Ok(());
