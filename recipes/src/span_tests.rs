@@ -50,8 +50,9 @@ async fn wait_past_the_sequence_limit(server: &TestServer) {
         .await
         .unwrap();
     let holders = [i32::MIN, i32::MIN + 1].map(|seq| format!("/lock/lock-{seq}"));
+    zk.ensure("/lock").await.unwrap();
     for holder in &holders {
-        zk.ensure(holder).await.unwrap();
+        zk.create(holder, "").ephemeral().await.unwrap();
     }
     let mutex = Mutex::new(&zk, "/lock");
     let watches = proxy.wait_for_request(OpCode::GET_DATA);

@@ -23,8 +23,8 @@ use zk_proto::{ErrorCode, OpCode, ServerId, SessionId};
 use zk_recipes::config::ConfigOptions;
 use zk_recipes::job_queue::{JobQueueOptions, JobRecord, JobState};
 use zk_recipes::{
-    Config, ConfigStore, CronJob, Group, Job, JobError, JobQueue, LeaderLatch, Mutex, Queue,
-    Schedule, Semaphore,
+    Barrier, Config, ConfigStore, CronJob, Group, Job, JobError, JobQueue, LeaderLatch, Mutex,
+    Queue, Schedule, Semaphore,
 };
 use zk_server::config::FourLetterWords;
 use zk_testkit::{Direction, FaultProxy, TestServer};
@@ -407,7 +407,8 @@ async fn recipes_are_found_with_their_state() {
     store.publish(&json!({ "rate": 1 })).await.unwrap();
     store.wait_for_instances(Duration::MAX).await.unwrap();
     zk.create("/app/plain", "").await.unwrap();
-    zk.create("/app/plain/child", "").await.unwrap();
+    zk.create("/app/plain/child", "value").await.unwrap();
+    Barrier::new(&zk, "/app/gate").set().await.unwrap();
 
     let chunk = browser.get("recipes?path=/").await;
     let mut found: Vec<_> = chunk["found"].as_array().unwrap().iter().collect();
@@ -421,6 +422,7 @@ async fn recipes_are_found_with_their_state() {
     let expected = [
         ("/app/config", "configuration"),
         ("/app/election", "election"),
+        ("/app/gate", "barrier"),
         ("/app/jobs", "queue"),
         ("/app/limit", "semaphore"),
         ("/app/lock", "lock"),
@@ -881,7 +883,9 @@ async fn only_the_readers_before_the_first_writer_hold_a_lock() {
     ] {
         zk.ensure(path).await.unwrap();
         let contender = |(number, kind)| format!("{path}/__{kind}__{number:010}");
-        create_znodes(&zk, kinds.into_iter().enumerate().map(contender)).await;
+        for contender in kinds.into_iter().enumerate().map(contender) {
+            zk.create(contender, "").ephemeral().await.unwrap();
+        }
         let lock = browser.get(&format!("recipe?path={path}")).await;
         assert_eq!(lock["holding"], holding, "{lock}");
         assert_eq!(lock["waiting"], 4 - holding, "{lock}");
