@@ -19,8 +19,6 @@ const NAME_OVERHEAD_BYTES: usize = 48;
 const READ_LIMITS: ReadLimits = ReadLimits {
     shown_max: 50,
     in_flight_max: 4,
-    // Each costs a request, and a directory can have a million leaves.
-    barrier_candidates_max: 100,
 };
 
 /// All children of a znode, from [`HostServer::list_subtrees`](crate::HostServer::list_subtrees).

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use zk_client::ErrorKind;
-use zk_inspect::{detect_recipes, read_recipe};
+use zk_inspect::{detect_recipe, read_recipe};
 
 use crate::browser_sessions::UserHandle;
 use crate::error;
@@ -38,8 +38,8 @@ pub(crate) async fn find_recipes(
         && let Some((path, children)) = walk.next(usize::MAX, |_| true).await?
     {
         seen += children.total;
-        match detect_recipes(&zk, &path, &children).await {
-            Ok(recipes) => found.extend(recipes),
+        match detect_recipe(&zk, &path, &children).await {
+            Ok(recipe) => found.extend(recipe),
             // The user may not read the recipe.
             Err(error) if error.kind() == ErrorKind::NoAuth => {}
             Err(error) => return Err(error.into()),

@@ -23,8 +23,8 @@ use zk_proto::{ErrorCode, OpCode, ServerId, SessionId};
 use zk_recipes::config::ConfigOptions;
 use zk_recipes::job_queue::{JobQueueOptions, JobRecord, JobState};
 use zk_recipes::{
-    Barrier, Config, ConfigStore, CronJob, Group, Job, JobError, JobQueue, LeaderLatch, Mutex,
-    Queue, Schedule, Semaphore,
+    Config, ConfigStore, CronJob, Group, Job, JobError, JobQueue, LeaderLatch, Mutex, Queue,
+    Schedule, Semaphore,
 };
 use zk_server::config::FourLetterWords;
 use zk_testkit::{Direction, FaultProxy, TestServer};
@@ -407,8 +407,7 @@ async fn recipes_are_found_with_their_state() {
     store.publish(&json!({ "rate": 1 })).await.unwrap();
     store.wait_for_instances(Duration::MAX).await.unwrap();
     zk.create("/app/plain", "").await.unwrap();
-    zk.create("/app/plain/child", "value").await.unwrap();
-    Barrier::new(&zk, "/app/gate").set().await.unwrap();
+    zk.create("/app/plain/child", "").await.unwrap();
 
     let chunk = browser.get("recipes?path=/").await;
     let mut found: Vec<_> = chunk["found"].as_array().unwrap().iter().collect();
@@ -422,7 +421,6 @@ async fn recipes_are_found_with_their_state() {
     let expected = [
         ("/app/config", "configuration"),
         ("/app/election", "election"),
-        ("/app/gate", "barrier"),
         ("/app/jobs", "queue"),
         ("/app/limit", "semaphore"),
         ("/app/lock", "lock"),

@@ -27,7 +27,7 @@ pub(crate) async fn find_barriers(
         return Ok(Vec::new());
     }
     let limits = zk.limits();
-    let names = children.names.iter().take(limits.barrier_candidates_max);
+    let names = children.names.iter();
     let names = names.filter(|name| !is_reserved_name(name) && !has_sibling_part(name, children));
     let examine = async |name: &str| {
         let path = join(directory, name);

@@ -16,8 +16,6 @@ pub struct ReadLimits {
     pub shown_max: usize,
     /// The number of znodes that are read at once. Each can have 1 MiB.
     pub in_flight_max: usize,
-    /// The number of a directory's children among which a search looks for barriers.
-    pub barrier_candidates_max: usize,
 }
 
 /// Leaves out the znodes that clients keep for themselves. The list of a missing directory is

@@ -132,15 +132,27 @@ pub enum RecipeState {
 /// # Errors
 /// The error of a listing or a read.
 pub async fn read_recipe(zk: &dyn TreeReader, path: &str) -> Result<Option<RecipeReport>> {
-    let children = child_names(zk, path).await?;
-    match examine(zk, path, &children).await? {
+    detect_recipe(zk, path, &child_names(zk, path).await?).await
+}
+
+/// Returns the recipe at a path whose children are known. A plain directory costs no request.
+///
+/// # Errors
+/// The error of a listing or a read.
+pub async fn detect_recipe(
+    zk: &dyn TreeReader,
+    path: &str,
+    children: &ChildList,
+) -> Result<Option<RecipeReport>> {
+    match examine(zk, path, children).await? {
         Finding::Recipe(report) => Ok(Some(*report)),
         Finding::OtherRecipe | Finding::Directory => Ok(None),
     }
 }
 
 /// Returns the recipe at a path, or else the barriers among its children. A search calls this for
-/// each znode that has children, and then finds each recipe once.
+/// each znode that has children, and then finds each recipe once. Each child of a plain directory
+/// costs a request.
 ///
 /// # Errors
 /// The error of a listing or a read.

@@ -34,7 +34,6 @@ impl TreeReader for CommandReader<'_> {
         ReadLimits {
             shown_max: self.shown_max,
             in_flight_max: PIPELINE_DEPTH,
-            barrier_candidates_max: usize::MAX,
         }
     }
 }

@@ -20,7 +20,6 @@ const REVOKED = '__REVOKE__';
 const EMPTY = { level: '', text: 'Empty or deleted' };
 const STALE = { level: '', text: 'The state is unknown at the moment' };
 const LOCKS_HINT = "Curator's LeaderSelector and kazoo's Election use the znodes of a lock, so they appear here. The holder leads.";
-const BARRIERS_HINT = 'A barrier is a znode without data, so any unused empty znode appears here. The search looks at the first 100 children of each znode.';
 
 const KINDS = {
   election: ['Elections', (recipe) => contest(recipe, 'leads', 'stands by', 'Nobody leads')],
@@ -36,7 +35,7 @@ const KINDS = {
   group: ['Groups', group],
   configuration: ['Configurations', configuration],
   double_barrier: ['Double barriers', doubleBarrier],
-  barrier: ['Barriers', () => ({ level: '', text: 'Set, or an unused empty znode' }), BARRIERS_HINT],
+  barrier: ['Barriers', () => ({ level: '', text: 'Set, or an unused empty znode' })],
 };
 
 export async function show(main, _parts, signal) {
