@@ -210,6 +210,11 @@ def visit_views(tour):
     tour.wait_for("1 item")
     act_on_recipes(tour)
     act_on_job_queue(tour)
+    tour.post("create", path="/gate", data="")
+    tour.click("Also look for barriers")
+    tour.wait_for("/gate", "Set, or an unused empty znode")
+    tour.keep("barriers")
+    tour.post("delete", path="/gate", version=0)
 
     tour.click("Sessions")
     tour.wait_for("Timeout", "127.0.0.1")

@@ -6,14 +6,15 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use zk_client::ErrorKind;
-use zk_inspect::{detect_recipe, read_recipe};
+use zk_inspect::{detect_recipe, detect_recipes, read_recipe};
 
 use crate::browser_sessions::UserHandle;
 use crate::error;
 use crate::tree::PathQuery;
 use crate::walk::ChunkedWalk;
 
-/// The number of recipes in one chunk.
+/// A chunk ends after the directory in which it reaches this number of recipes. A directory adds at
+/// most as many barriers.
 const RECIPES_PER_CHUNK_MAX: usize = 50;
 /// A chunk ends after the directory in which it reaches this number of znodes.
 const NAMES_PER_CHUNK_MAX: usize = 20_000;
@@ -22,6 +23,9 @@ const NAMES_PER_CHUNK_MAX: usize = 20_000;
 pub(crate) struct FindRecipesQuery {
     path: String,
     cursor: Option<String>,
+    /// Whether to look for barriers too. They are leaves, and each leaf costs a request.
+    #[serde(default)]
+    barriers: bool,
 }
 
 /// Finds recipes in one chunk of a walk. The page computes its pause from `work_ms`.
@@ -38,8 +42,14 @@ pub(crate) async fn find_recipes(
         && let Some((path, children)) = walk.next(usize::MAX, |_| true).await?
     {
         seen += children.total;
-        match detect_recipe(&zk, &path, &children).await {
-            Ok(recipe) => found.extend(recipe),
+        let recipes = match from.barriers {
+            true => detect_recipes(&zk, &path, &children).await,
+            false => detect_recipe(&zk, &path, &children)
+                .await
+                .map(Vec::from_iter),
+        };
+        match recipes {
+            Ok(recipes) => found.extend(recipes.into_iter().take(RECIPES_PER_CHUNK_MAX)),
             // The user may not read the recipe.
             Err(error) if error.kind() == ErrorKind::NoAuth => {}
             Err(error) => return Err(error.into()),

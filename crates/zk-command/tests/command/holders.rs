@@ -36,7 +36,8 @@ async fn read_report(server: &TestServer, path: &str) -> Value {
 async fn search_in_console(server: &TestServer) -> Vec<Value> {
     let address = ("127.0.0.1", server.admin_address().unwrap().port());
     let mut stream = TcpStream::connect(address).await.unwrap();
-    let request = "GET /console/api/recipes?path=/ HTTP/1.0\r\nHost: localhost\r\n\r\n";
+    let request =
+        "GET /console/api/recipes?path=/&barriers=true HTTP/1.0\r\nHost: localhost\r\n\r\n";
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();

@@ -20,6 +20,7 @@ const REVOKED = '__REVOKE__';
 const EMPTY = { level: '', text: 'Empty or deleted' };
 const STALE = { level: '', text: 'The state is unknown at the moment' };
 const LOCKS_HINT = "Curator's LeaderSelector and kazoo's Election use the znodes of a lock, so they appear here. The holder leads.";
+const BARRIERS_HINT = 'A barrier is a znode without data, so any unused empty znode appears here. The search shows at most 50 in each directory.';
 
 const KINDS = {
   election: ['Elections', (recipe) => contest(recipe, 'leads', 'stands by', 'Nobody leads')],
@@ -35,10 +36,11 @@ const KINDS = {
   group: ['Groups', group],
   configuration: ['Configurations', configuration],
   double_barrier: ['Double barriers', doubleBarrier],
-  barrier: ['Barriers', () => ({ level: '', text: 'Set, or an unused empty znode' })],
+  barrier: ['Barriers', () => ({ level: '', text: 'Set, or an unused empty znode' }), BARRIERS_HINT],
 };
 
-export async function show(main, _parts, signal) {
+export async function show(main, [scope], signal) {
+  const barriers = scope === 'barriers';
   /** The recipes by path. */
   const recipes = new Map();
   const keep = (recipe) => recipes.set(recipe.path, recipe);
@@ -56,13 +58,14 @@ export async function show(main, _parts, signal) {
     update(main, h('h1', {}, 'Recipes'), h('p', { class: 'lead', role: 'status' }, state),
       isSlow && h('p', { class: 'hint' }, 'The search makes pauses to keep the load on the server low. ',
         h('button', { type: 'button', onclick: () => hurry.abort() }, 'Search at full speed')),
+      !barriers && h('p', { class: 'hint' }, h('a', { href: '#/recipes/barriers' }, 'Also look for barriers'), '. That search reads each leaf of the tree.'),
       failure && problem(failure), sections);
   };
   draw();
   keepFresh(main, recipes, signal, draw);
   try {
     let seen = 0;
-    for await (const chunk of chunks(signal, hurry.signal)) {
+    for await (const chunk of chunks(barriers, signal, hurry.signal)) {
       seen += chunk.seen;
       chunk.found.forEach(keep);
       state = `${plural(recipes.size, 'recipe')} in ${plural(seen, 'znode')}${chunk.cursor ? ' so far' : ''}`;
@@ -79,10 +82,10 @@ export async function show(main, _parts, signal) {
 }
 
 /** Searches the whole tree, with pauses until `hurry` is aborted. The search stands still while the page is hidden. */
-async function* chunks(signal, hurry) {
+async function* chunks(barriers, signal, hurry) {
   let [cursor, workedMs] = [null, 0];
   for (;;) {
-    const chunk = await get('recipes', { path: '/', cursor }, signal);
+    const chunk = await get('recipes', { path: '/', cursor, barriers }, signal);
     yield chunk;
     ({ cursor } = chunk);
     if (!cursor) return;
