@@ -110,7 +110,10 @@ impl SnapshotPrinter<'_> {
         let owner = EphemeralOwner::from_raw(node.stat.ephemeral_owner, true);
         let path = if node.path.is_empty() { "/" } else { node.path }.to_owned();
         Ok(self.out.print(&SnapshotNodeOutput {
-            node: DumpLine::new(path, owner, node.data.unwrap_or_default(), acl.clone()),
+            node: DumpLine {
+                sequence_end: Some(node.stat.cversion).filter(|&counter| counter > 0),
+                ..DumpLine::new(path, owner, node.data.unwrap_or_default(), acl.clone())
+            },
             stat: JsonStat::from_snapshot(node.stat, node.data),
             data_to_print: self
                 .args

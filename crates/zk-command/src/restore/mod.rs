@@ -22,6 +22,7 @@ use crate::runtime::block_on;
 pub(crate) use directories::restore_first_member;
 use subtree::SubtreeArgs;
 pub(crate) use subtree::load;
+pub(crate) use subtree::sequence::find_sequence_end;
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("target").required(true)))]

@@ -6,6 +6,7 @@ use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use zk_proto::{Acl, ErrorCode, Id, OpCode, Perms};
+use zk_recipes::Queue;
 use zk_testkit::TestServer;
 
 use super::{expect_output, run_zk, run_zk_with_args, run_zk_with_input, with_hang_timeout};
@@ -78,7 +79,7 @@ async fn forward_connection(listener: TcpListener, server: SocketAddr) -> u32 {
 }
 
 #[tokio::test]
-async fn versions_and_sequence_numbers_begin_again_after_a_load() {
+async fn versions_and_the_numbers_of_an_empty_directory_begin_again_after_a_load() {
     let from = TestServer::start().await.unwrap();
     for args in ["create /a", "set /a x", "create -s /a/log-"] {
         run_zk(&from, args).await.text();
@@ -92,6 +93,70 @@ async fn versions_and_sequence_numbers_begin_again_after_a_load() {
     assert_eq!(client.get("/a").await.unwrap().stat.version, 0);
     let created = client.create("/a/log-", "").sequential().await.unwrap();
     assert_eq!(created.path(), "/a/log-0000000000");
+}
+
+/// Returns a server with a queue whose first three items were taken, and its dump.
+async fn dump_used_queue() -> (TestServer, String) {
+    let server = TestServer::start().await.unwrap();
+    let queue = Queue::new(&server.client().await.unwrap(), "/q");
+    for item in ["a", "b", "c", "d", "e"] {
+        queue.put(item).await.unwrap();
+    }
+    for _ in 0..3 {
+        run_zk(&server, "queue take /q").await.text();
+    }
+    let dump = run_zk(&server, "dump /q").await.out;
+    (server, dump)
+}
+
+async fn take_items(server: &TestServer, count: usize) -> String {
+    let mut items = String::new();
+    for _ in 0..count {
+        items += run_zk(server, "queue take /q").await.text().trim();
+    }
+    items
+}
+
+#[tokio::test]
+async fn a_loaded_queue_delivers_its_items_before_later_ones() {
+    let (_from, dump) = dump_used_queue().await;
+    let to = TestServer::start().await.unwrap();
+    run_zk_with_input(&to, &["load"], &dump).await.text();
+    assert_eq!(run_zk(&to, "dump /q").await.out, dump);
+    for item in ["f", "g", "h"] {
+        run_zk(&to, &format!("queue put /q {item}")).await.text();
+    }
+    assert_eq!(take_items(&to, 5).await, "defgh");
+}
+
+#[tokio::test]
+async fn a_load_neither_drops_nor_overwrites_items_whose_numbers_are_in_use() {
+    let (from, dump) = dump_used_queue().await;
+    let keep = ["load", "--existing", "keep"];
+    run_zk_with_input(&from, &keep, &dump).await.text();
+    assert_eq!(run_zk(&from, "dump /q").await.out, dump);
+
+    let to = TestServer::start().await.unwrap();
+    for item in ["v", "w", "x", "y", "z"] {
+        run_zk(&to, &format!("queue put /q {item}")).await.text();
+    }
+    for policy in ["keep", "overwrite"] {
+        let load = run_zk_with_input(&to, &["load", "--existing", policy], &dump).await;
+        load.assert_exit(1, "--renumber");
+    }
+    let renumber = ["load", "--existing", "keep", "--renumber"];
+    run_zk_with_input(&to, &renumber, &dump).await.text();
+    assert_eq!(take_items(&to, 7).await, "vwxyzde");
+}
+
+#[tokio::test]
+async fn a_number_that_its_parent_has_not_issued_makes_no_znode_sequential() {
+    let server = TestServer::start().await.unwrap();
+    for args in ["create /a", "create /a/day-2027010912"] {
+        run_zk(&server, args).await.text();
+    }
+    let dump = run_zk(&server, "dump /a").await;
+    assert!(!dump.text().contains("sequence_end"), "{}", dump.out);
 }
 
 #[tokio::test]

@@ -28,6 +28,9 @@ pub(crate) struct LoadArgs {
     /// What to do with znodes that exist. zk must be allowed to read them
     #[arg(long, default_value = "fail")]
     existing: ExistingNodePolicy,
+    /// Give sequential znodes new numbers, if newer znodes have their old ones
+    #[arg(long)]
+    renumber: bool,
     /// The file. Without it, zk reads from standard input
     file: Option<PathBuf>,
 }
@@ -36,7 +39,7 @@ pub(crate) fn run(options: &GlobalOptions, args: &LoadArgs) -> Result {
     let (tree, tops) = with_spinner("reading the dump", || read_dump(args))?;
     let args = SubtreeArgs {
         existing: args.existing,
-        renumber: false,
+        renumber: args.renumber,
         dry_run: false,
     };
     block_on(async {
@@ -134,6 +137,7 @@ impl DumpReader {
             acl: number,
             stat: StatPersisted {
                 ephemeral_owner: line.owner()?.to_raw(),
+                cversion: line.sequence_end.unwrap_or(0),
                 ..StatPersisted::default()
             },
         })?;

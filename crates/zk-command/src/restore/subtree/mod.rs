@@ -9,7 +9,7 @@
 
 pub(crate) mod load;
 mod plan;
-mod sequence;
+pub(super) mod sequence;
 mod temporary_acl;
 mod writer;
 

@@ -36,6 +36,15 @@ pub(super) fn number_in_source(tree: &Tree, path: &str) -> Option<i64> {
     (can_be_sequential && number < i64::from(counter)).then_some(number)
 }
 
+/// The number after that of the last sequential child, if a znode has such children.
+pub(crate) fn find_sequence_end(parent: &Stat, names: &[String]) -> Option<i32> {
+    let numbers = names.iter().filter_map(|name| Some(split_number(name)?.1));
+    let highest = numbers
+        .filter(|&number| number < counter_of(parent))
+        .max()?;
+    i32::try_from(highest + 1).ok()
+}
+
 /// The number that the next sequential child of a znode gets. This counter counts the creations of
 /// children. The cversion that a client sees also counts their deletions.
 pub(super) fn counter_of(parent: &Stat) -> i64 {

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! If the data is not UTF-8, it is in `data_base64`. The kind is `persistent`, `ephemeral`,
-//! `container` or `ttl`. A `ttl` znode also has `ttl_ms`.
+//! `container` or `ttl`. A `ttl` znode also has `ttl_ms`. The parent of sequential znodes has
+//! `sequence_end`, so that later children sort after them.
 
 use std::io;
 
@@ -29,6 +30,9 @@ pub(crate) struct DumpLine {
     pub(crate) kind: NodeKind,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ttl_ms: Option<i64>,
+    /// The children with a lower number at the end of their names are sequential.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) sequence_end: Option<i32>,
     #[serde(flatten)]
     pub(crate) data: JsonData,
     #[serde(default = "open_acl")]
@@ -48,10 +52,11 @@ pub(crate) enum NodeKind {
 
 /// The fields that a line for `load` can contain. `stat` is only for people, and `zk files snapshot
 /// --json` prints it.
-const KNOWN_FIELDS: [&str; 7] = [
+const KNOWN_FIELDS: [&str; 8] = [
     "path",
     "kind",
     "ttl_ms",
+    "sequence_end",
     "data",
     "data_base64",
     "acl",
@@ -75,6 +80,7 @@ impl DumpLine {
             path,
             kind,
             ttl_ms,
+            sequence_end: None,
             data: JsonData::new(data),
             acl,
         }
@@ -181,6 +187,7 @@ mod tests {
             path: "/a/\u{e9}".to_owned(),
             kind: NodeKind::Ttl,
             ttl_ms: Some(1000),
+            sequence_end: Some(7),
             data: JsonData::new(b"\xff"),
             acl: open_acl(),
         };
@@ -190,8 +197,9 @@ mod tests {
 
     #[test]
     fn each_kind_of_line_matches_the_golden_file() {
-        let golden = include_str!("../../../../../tests/golden/formats/dump.jsonl");
-        for text in golden.lines() {
+        let first = include_str!("../../../../../tests/golden/formats/dump.jsonl");
+        let second = include_str!("../../../../../tests/golden/formats/dump-2.jsonl");
+        for text in first.lines().chain(second.lines()) {
             let line = DumpLine::parse(text).unwrap().unwrap();
             assert_eq!(serde_json::to_string(&line).unwrap(), text);
         }

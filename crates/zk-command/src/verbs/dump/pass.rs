@@ -24,6 +24,7 @@ use super::spool::{IndexEntry, IndexReader, IndexWriter, LineSpool, NodeVersion}
 use super::{DumpLine, NodeKind, SYSTEM_PATH, UNKNOWN_SESSION};
 use crate::error::{CliError, Result};
 use crate::output::Escaped;
+use crate::restore::find_sequence_end;
 use crate::verbs::partial_walk::{SkippedNodes, walk_past_refusals};
 
 /// The most data that a pass has requested and not yet written, unless one znode is larger.
@@ -46,6 +47,7 @@ pub(super) struct SubtreeCopy<'a> {
 struct Listing {
     stat: Stat,
     owner: Option<EphemeralOwner>,
+    sequence_end: Option<i32>,
 }
 
 type ListedNode = Visited<Result<Listing>>;
@@ -229,8 +231,12 @@ fn list_subtree(zk: &Handle, top: &str) -> Walk<Result<Listing>> {
         let listing = zk.child_pages(path).names_and_owner();
         async move {
             let (children, owner) = listing.await?;
-            let stat = children.stat;
-            Ok((Listing { stat, owner }, children.names))
+            let listing = Listing {
+                stat: children.stat,
+                owner,
+                sequence_end: find_sequence_end(&children.stat, &children.names),
+            };
+            Ok((listing, children.names))
         }
     });
     walk.prune(move |path, _| Some(path) == system)
@@ -266,8 +272,10 @@ async fn read_line(zk: &Handle, path: &str, listing: &Listing) -> Result<Option<
         0 => listing.owner.unwrap_or(EphemeralOwner::Persistent),
         _ => EphemeralOwner::Session(UNKNOWN_SESSION),
     };
-    let line = DumpLine::new(path.to_owned(), owner, &node.data, to_entries(&acl));
-    Ok(Some(line))
+    Ok(Some(DumpLine {
+        sequence_end: listing.sequence_end,
+        ..DumpLine::new(path.to_owned(), owner, &node.data, to_entries(&acl))
+    }))
 }
 
 /// The newest transaction of the server. Without it, the dump only needs a further pass, and the
