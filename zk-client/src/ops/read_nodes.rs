@@ -9,6 +9,7 @@ use zk_proto::path::join;
 use zk_proto::{OpCode, Stat, Zxid};
 
 use super::commit_once::AppliedTxn;
+use super::leaf_acl::LeafKind;
 use super::owned::OwnedNode;
 use super::txn::{Txn, TxnResult};
 use crate::error::{Error, ErrorKind, Outcome, Result};
@@ -31,7 +32,8 @@ pub enum CzxidFallback {
     /// compares the czxid. The transaction deletes the pin. Nobody can delete the znode without its
     /// pin, so the transaction succeeds only on that znode.
     ///
-    /// This costs three round trips. If the znode can have no pin, this is [`Self::Report`].
+    /// This costs three round trips, and one more for an ACL that the client has not cached.
+    /// If the znode can have no pin, this is [`Self::Report`].
     Pin,
 }
 
@@ -126,7 +128,9 @@ impl ReadNodes {
         let create = async {
             // The servers check the permission first, so this fails if the pin would have to stay.
             self.zk.delete(&*path).optional().await?;
-            self.zk.create(&*path, "").ephemeral().owned().await
+            let acl = self.zk.read_leaf_acl(&node.path, LeafKind::Member).await?;
+            let pin = self.zk.create(&*path, "").acl(&*acl);
+            pin.ephemeral().owned().await
         };
         let pin = match create.await {
             Err(error) if is_pin_refused(&error) => return Ok(None),
