@@ -263,7 +263,7 @@ async fn a_node_reports_a_wrong_acl_and_keeps_trying() {
 #[tokio::test]
 async fn a_ttl_node_survives_a_lost_reply_and_rejected_renewals() {
     let (_server, [client]) = start_with_proxied_clients().await;
-    let lost = client.proxy.drop_reply(OpCode::CREATE_TTL);
+    let lost = client.proxy.drop_reply(OpCode::MULTI);
     let node = TtlNode::create(&client.zk, "/a", "1", Duration::from_millis(100));
     let _node = or_timeout(node).await.unwrap();
     or_timeout(lost.wait_until_triggered()).await;

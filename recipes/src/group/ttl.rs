@@ -5,7 +5,6 @@
 //! the owner stops, the child expires first, and then the znode. If a renewal finds no child, the
 //! owner recreates both.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,8 +13,9 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
 use zk_client::__private::LeafKind;
-use zk_client::{AsHandle, ErrorKind, Handle, IntoData, Node, Outcome, Parents, RetryPolicy};
-use zk_proto::{EphemeralOwner, TTL_MS_MAX};
+use zk_client::{AsHandle, ErrorKind, Handle, IntoData, Node, Parents, RetryPolicy};
+use zk_proto::path::parent_of;
+use zk_proto::{EphemeralOwner, ErrorCode, TTL_MS_MAX};
 
 use super::PersistentNode;
 use crate::error::{Error, Result};
@@ -221,9 +221,8 @@ impl TtlRenewer {
     }
 
     async fn create(&self) -> Result<()> {
-        let may_have_created = AtomicBool::new(false);
         repeat(&self.zk, || async {
-            match self.write_node_and_child(&may_have_created).await {
+            match self.write_node_and_child().await {
                 Ok(()) => Ok(Attempt::Done(())),
                 // The servers can delete an expired znode between two requests.
                 Err(Error::Client(error)) if is_conflict(&error) => Ok(Attempt::Conflict),
@@ -233,31 +232,34 @@ impl TtlRenewer {
         .await
     }
 
-    /// `may_have_created` records whether an attempt may have left a znode without its child.
-    async fn write_node_and_child(&self, may_have_created: &AtomicBool) -> Result<()> {
+    async fn write_node_and_child(&self) -> Result<()> {
         let zk = &self.zk;
-        let create = zk.create(&self.path, self.data.clone()).ttl(self.ttl);
-        let refusal = create.parents(Parents::Persistent).await.err();
-        if refusal
-            .as_ref()
-            .is_none_or(|error| error.outcome() == Outcome::Unknown)
-        {
-            may_have_created.store(true, Ordering::Relaxed);
-        }
-        let is_new = match refusal {
-            Some(error) if error.kind() != ErrorKind::NodeExists => return Err(error.into()),
-            refusal => refusal.is_none(),
-        };
-
         let child = child_path(&self.path, TTL_CHILD);
         let acl = zk.read_leaf_acl(&self.path, LeafKind::Member).await?;
         let create_child = zk.create(&child, "").acl(&*acl).ttl(self.ttl);
-        if is_new {
-            create_child.await?;
+        // The child shows what the znode is, so one transaction creates both.
+        let create = zk.create(&self.path, self.data.clone()).ttl(self.ttl);
+        let both = zk.txn().op(create.clone()).op(create_child.clone());
+        let Err(error) = both.await else {
             return Ok(());
+        };
+        match error.kind() {
+            ErrorKind::NodeExists => {}
+            ErrorKind::NoNode => {
+                zk.ensure(parent_of(&self.path)).await?;
+                return Err(error.into());
+            }
+            // A server without TTLs cannot parse the transaction. It names that cause only in its
+            // reply to a single request.
+            ErrorKind::Server(ErrorCode::MARSHALLING_ERROR) => {
+                create.parents(Parents::Persistent).await?;
+                create_child.await?;
+                return Ok(());
+            }
+            _ => return Err(error.into()),
         }
-        let may_be_own = may_have_created.load(Ordering::Relaxed);
-        let (node, old_child) = self.read_earlier_node(may_be_own).await?;
+
+        let (node, old_child) = self.read_earlier_node().await?;
         let set = zk.set(&self.path, self.data.clone());
         let txn = zk.txn().op(set.version(node.stat.version));
         if old_child.is_none() {
@@ -275,7 +277,7 @@ impl TtlRenewer {
     }
 
     /// Reads the znode and its child. Fails unless an earlier owner has left them.
-    async fn read_earlier_node(&self, may_be_own: bool) -> Result<(Node, Option<Node>)> {
+    async fn read_earlier_node(&self) -> Result<(Node, Option<Node>)> {
         let child_path = child_path(&self.path, TTL_CHILD);
         let ((_, owner), node, child) = try_join3(
             self.zk.child_pages(&self.path).names_and_owner(),
@@ -288,8 +290,7 @@ impl TtlRenewer {
             None if child.is_some() => true,
             // The child has expired, or never existed. The same data replaces nothing.
             None => {
-                let may_lack_child = node.stat.cversion != 0 || may_be_own;
-                may_lack_child && node.stat.num_children == 0 && node.data == self.data
+                node.stat.cversion != 0 && node.stat.num_children == 0 && node.data == self.data
             }
         };
         if !has_ttl {
@@ -308,7 +309,7 @@ impl TtlRenewer {
     }
 }
 
-/// Whether the znode or its child has changed since the last request. A repeated create whose first
+/// Whether the znode or its child has changed since the last request. A repeated write whose first
 /// reply was lost counts too.
 fn is_conflict(error: &zk_client::Error) -> bool {
     use ErrorKind::{BadVersion, NoNode, NodeExists};

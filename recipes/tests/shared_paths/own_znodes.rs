@@ -85,7 +85,7 @@ async fn a_ttl_node_replaces_only_the_data_of_an_earlier_owner() {
         assert_eq!(zk.get(&host).await.unwrap().data, "settings");
         assert!(zk.children(&host).await.unwrap().names.is_empty());
 
-        let lost = client.proxy.drop_reply(OpCode::CREATE_TTL);
+        let lost = client.proxy.drop_reply(OpCode::MULTI);
         drop(TtlNode::create(zk, &flag, "old", HOUR).await.unwrap());
         or_timeout(lost.wait_until_triggered()).await;
         drop(TtlNode::create(zk, &flag, "new", HOUR).await.unwrap());
