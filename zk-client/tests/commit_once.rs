@@ -344,3 +344,42 @@ async fn a_fixed_name_needs_no_writable_acl_and_creates_no_root() {
     let children = zk.child_pages("/").names().await.unwrap();
     assert_eq!(children.names, [".zk-markers", "jobs", "zookeeper"]);
 }
+
+/// Starts a server whose tree has no room for a further key of the client.
+async fn start_with_full_tree(has_key: bool) -> (TestServer, Client) {
+    let start = TestServer::start_with(|config| config.core.memory.tree_bytes = Some(1 << 20));
+    let server = start.await.unwrap();
+    let zk = server.client().await.unwrap();
+    zk.ensure("/count").await.unwrap();
+    zk.ensure("/.zk-markers").await.unwrap();
+    if has_key {
+        zk.txn().set("/count", "").commit_once().await.unwrap();
+    }
+    for bytes in [100_000, 1_000, 1] {
+        let filler = zk.create("/filler-", vec![0; bytes]).sequential();
+        while filler.clone().await.is_ok() {}
+    }
+    let claim = zk.create("/claim-", "").sequential().ephemeral();
+    while claim.clone().await.is_ok() {}
+    (server, zk)
+}
+
+#[tokio::test]
+async fn transactions_share_one_key_if_a_full_tree_refuses_more() {
+    let (_server, zk) = start_with_full_tree(true).await;
+    // A refused transaction leaves the key to the others.
+    let too_large = zk.txn().set("/count", vec![0; 1000]).commit_once().await;
+    assert_eq!(too_large.unwrap_err().kind(), ErrorKind::QuotaExceeded);
+    let writes = (0..50).map(|_| zk.txn().set("/count", "").commit_once());
+    try_join_all(writes).await.unwrap();
+    assert_eq!(zk.get("/count").await.unwrap().stat.version, 51);
+    assert_eq!(child_count(&zk, "/.zk-markers").await, 1);
+}
+
+#[tokio::test]
+async fn a_session_without_any_key_is_refused_by_a_full_tree() {
+    let (_server, zk) = start_with_full_tree(false).await;
+    let error = zk.txn().set("/count", "").commit_once().await.unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::QuotaExceeded);
+    assert_eq!(error.outcome(), Outcome::NotApplied);
+}

@@ -97,14 +97,21 @@ async fn a_queue_that_a_full_quota_has_stopped_drains_when_the_quota_is_raised()
 #[tokio::test]
 async fn a_queue_that_has_filled_the_tree_drains_although_each_job_fails_twice() {
     // The sizes are just below the steps in which the server counts memory.
-    for (count, args_bytes, error_bytes) in [(10, 52, 1), (10, 500, 300), (32, 4020, 1000)] {
+    // In the last case, the jobs fill the tree, and their claims take all the room of the session.
+    let cases = [
+        (10, 52, 1),
+        (10, 500, 300),
+        (32, 4020, 1000),
+        (200, 4020, 300),
+    ];
+    for (count, args_bytes, error_bytes) in cases {
         let start = TestServer::start_with(|config| config.core.memory.tree_bytes = Some(1 << 20));
         let server = start.await.unwrap();
         let zk = connect_to(&server).await;
         let jobs = JobQueue::<String>::with_options(&zk, "/jobs", quick_retries());
-        jobs.put_all(&vec!["x".repeat(args_bytes); count])
-            .await
-            .unwrap();
+        for batch in vec!["x".repeat(args_bytes); count].chunks(50) {
+            jobs.put_all(batch).await.unwrap();
+        }
         for bytes in [100_000, 10_000, 1_000, 1] {
             while zk
                 .create("/filler-", vec![0; bytes])

@@ -10,6 +10,7 @@ mod connection;
 pub(crate) mod deferred_close;
 pub(crate) mod final_tasks;
 pub(crate) mod in_flight_limit;
+pub(crate) mod key_pool;
 pub(crate) mod marker_refusals;
 pub(crate) mod members;
 mod path_locks;

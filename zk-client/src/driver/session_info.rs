@@ -7,9 +7,10 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use zk_proto::{Acl, SessionId};
+use zk_proto::SessionId;
 
 use super::clock::SessionClock;
+use super::key_pool::KeyPool;
 use super::marker_refusals::MarkerRefusals;
 use super::path_locks::PathLocks;
 use crate::state::SessionEnd;
@@ -33,18 +34,10 @@ pub(crate) struct SessionInfo {
     end: OnceLock<SessionEnd>,
     /// The task cancels this after it has set `end`.
     ended: CancellationToken,
-    idle_keys: std::sync::Mutex<Vec<IdleKey>>,
+    pub(crate) keys: Arc<KeyPool>,
     marker_refusals: std::sync::Mutex<MarkerRefusals>,
     /// The session creates owned znodes with the same absolute path one at a time.
     pub(crate) fixed_name_locks: PathLocks,
-}
-
-/// An idempotency key that no transaction uses. Its path is absolute.
-#[derive(Debug)]
-pub(crate) struct IdleKey {
-    pub(crate) path: String,
-    pub(crate) version: i32,
-    pub(crate) acl: Vec<Acl>,
 }
 
 impl SessionInfo {
@@ -66,7 +59,7 @@ impl SessionInfo {
             lacks_extensions: AtomicBool::new(false),
             end: OnceLock::new(),
             ended: CancellationToken::new(),
-            idle_keys: std::sync::Mutex::default(),
+            keys: Arc::default(),
             marker_refusals: std::sync::Mutex::default(),
             fixed_name_locks: PathLocks::default(),
         }
@@ -78,12 +71,6 @@ impl SessionInfo {
         let info = Self::new(0, SessionId(0), Duration::ZERO, clock);
         info.mark_ended(SessionEnd::NotOpened, Duration::ZERO);
         info
-    }
-
-    pub(crate) fn idle_keys(&self) -> MutexGuard<'_, Vec<IdleKey>> {
-        self.idle_keys
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn marker_refusals(&self) -> MutexGuard<'_, MarkerRefusals> {

@@ -24,8 +24,8 @@ use super::lost_results::read_lost_results;
 use super::owned::{DeleteOnDrop, NodeDeletedFlag};
 use super::retry::{Retry, RetryPolicy};
 use super::txn::{Txn, TxnOp, TxnResult, mismatched_results_error};
+use crate::driver::key_pool::{IDLE_KEYS_MAX, IdleKey, KeyLoan};
 use crate::driver::marker_refusals::MarkerRefusal;
-use crate::driver::session_info::IdleKey;
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::{Handle, SessionRef};
 use crate::session::CleanupTarget;
@@ -41,7 +41,8 @@ impl Txn {
     /// This costs one more operation, on an ephemeral znode in the
     /// [marker directory](crate::ClientConfig::marker_directory) that serves as an idempotency key.
     /// The session reuses its keys, and keeps at most 64 idle ones. The servers may apply
-    /// concurrent calls in any order.
+    /// concurrent calls in any order. If a full quota refuses a further key, the call waits for one
+    /// that another call of the session uses.
     ///
     /// ```
     /// # use zk_client::*;
@@ -110,6 +111,11 @@ impl Txn {
                 Ok(None) => return Ok(None),
                 Err(error) if error.kind() == ErrorKind::QuotaExceeded && self.frees_space() => {
                     return Ok(None);
+                }
+                Err(error) if error.kind() == ErrorKind::QuotaExceeded => {
+                    let key = IdempotencyKey::wait_for_idle(self.handle());
+                    let key = retry.deadline.run_with_timeout(key).await.flatten();
+                    key.ok_or_else(|| error.with_outcome(Outcome::NotApplied))?
                 }
                 Err(error) => return Err(error.with_outcome(Outcome::NotApplied)),
             };
@@ -215,6 +221,7 @@ struct IdempotencyKey {
     /// Whether the session has created the key for this transaction.
     is_new: bool,
     delete_on_drop: DeleteOnDrop,
+    loan: KeyLoan,
 }
 
 impl IdempotencyKey {
@@ -223,13 +230,9 @@ impl IdempotencyKey {
     async fn acquire(handle: &Handle, ops: &[MultiOp]) -> Result<Option<Self>> {
         let acl = handle.marker_acl();
         let session = handle.session();
-        let idle_key = {
-            let keys = &mut session.info().idle_keys();
-            let index = keys.iter().rposition(|key| key.acl == acl);
-            index.map(|index| keys.remove(index))
-        };
-        if let Some(key) = idle_key.filter(|_| session.end().is_none()) {
-            return Ok(Some(Self::new(session, key)));
+        let idle_key = session.info().keys.take(&acl);
+        if let Some((key, loan)) = idle_key.filter(|_| session.end().is_none()) {
+            return Ok(Some(Self::new(session, key, loan)));
         }
 
         let refusal = MarkerRefusal::Acl(acl.clone());
@@ -248,14 +251,25 @@ impl IdempotencyKey {
         let session = marker.session().clone();
         let path = handle.prepend_chroot_unchecked(marker.keep().path().to_owned());
         let version = 0;
-        let mut key = Self::new(session, IdleKey { path, version, acl });
+        let loan = session.info().keys.lend_new_key();
+        let mut key = Self::new(session, IdleKey { path, version, acl }, loan);
         key.is_new = true;
         Ok(Some(key))
     }
 
-    fn new(session: SessionRef, IdleKey { path, version, acl }: IdleKey) -> Self {
-        let mut delete_on_drop = DeleteOnDrop::disarmed(&session, true);
-        delete_on_drop.arm(CleanupTarget::Path(path.clone()));
+    /// Waits for a key that another transaction uses. A future that nobody polls keeps its key, so
+    /// the wait ends after the session timeout.
+    async fn wait_for_idle(handle: &Handle) -> Option<Self> {
+        let acl = handle.marker_acl();
+        let session = handle.session();
+        let info = session.info();
+        let idle_key = tokio::time::timeout(info.timeout, info.keys.wait_for_key(&acl));
+        let (key, loan) = idle_key.await.ok()??;
+        Some(Self::new(session, key, loan))
+    }
+
+    fn new(session: SessionRef, IdleKey { path, version, acl }: IdleKey, loan: KeyLoan) -> Self {
+        let delete_on_drop = delete_on_drop(&session, path.clone());
         Self {
             session,
             path,
@@ -263,6 +277,7 @@ impl IdempotencyKey {
             acl,
             is_new: false,
             delete_on_drop,
+            loan,
         }
     }
 
@@ -288,6 +303,7 @@ impl IdempotencyKey {
                 }
                 // The servers have rejected the writes, and no other attempt is on its way.
                 (Outcome::NotApplied, Some(1..), _)
+                | (Outcome::NotApplied, _, ErrorKind::QuotaExceeded)
                 | (Outcome::NotApplied, None, ErrorKind::Unimplemented) => {
                     self.return_to_session(0);
                     return Err(error);
@@ -379,16 +395,21 @@ impl IdempotencyKey {
             return;
         }
         self.delete_on_drop.disarm();
-        let idle_keys = &mut self.session.info().idle_keys();
-        if idle_keys.len() == IDLE_KEYS_MAX {
-            drop(Self::new(self.session.clone(), idle_keys.remove(0)));
-        }
-        idle_keys.push(IdleKey {
+        let oldest = self.loan.give_back(IdleKey {
             path: self.path,
             version: self.version + applied_writes,
             acl: self.acl,
         });
+        if let Some(oldest) = oldest {
+            drop(delete_on_drop(&self.session, oldest.path));
+        }
     }
+}
+
+fn delete_on_drop(session: &SessionRef, path: String) -> DeleteOnDrop {
+    let mut guard = DeleteOnDrop::disarmed(session, true);
+    guard.arm(CleanupTarget::Path(path));
+    guard
 }
 
 /// Whether another key can help. The key has ended with its session, another client has changed it,
@@ -403,8 +424,6 @@ fn is_key_unusable(error: &Error) -> bool {
         _ => false,
     }
 }
-
-const IDLE_KEYS_MAX: usize = 64;
 
 /// The session replaces a key before an abort could make its version overflow.
 const KEY_VERSION_MAX: i32 = i32::MAX - 2;
