@@ -25,7 +25,7 @@ pub(crate) fn print(line: Vec<u8>) {
     let _unread = io::stderr().write_all(&line);
 }
 
-/// From now on, [`print`] returns at once.
+/// From now on, [`print()`] returns at once.
 pub(crate) fn stop_waiting_for_reader(json: bool) {
     QUEUE_ALL_AS_JSON.get_or_init(|| json);
 }

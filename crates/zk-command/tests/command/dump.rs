@@ -130,23 +130,37 @@ async fn a_loaded_queue_delivers_its_items_before_later_ones() {
 }
 
 #[tokio::test]
-async fn a_load_neither_drops_nor_overwrites_items_whose_numbers_are_in_use() {
-    let (from, dump) = dump_used_queue().await;
+async fn a_load_repairs_sequential_znodes_under_their_names() {
+    let (server, dump) = dump_used_queue().await;
     let keep = ["load", "--existing", "keep"];
-    run_zk_with_input(&from, &keep, &dump).await.text();
-    assert_eq!(run_zk(&from, "dump /q").await.out, dump);
+    let unchanged = run_zk_with_input(&server, &keep, &dump).await;
+    assert!(!unchanged.text().contains("keep"), "{}", unchanged.out);
 
+    for args in ["set /q/queue-0000000003 bad", "delete /q/queue-0000000004"] {
+        run_zk(&server, args).await.text();
+    }
+    let overwrite = ["load", "--existing", "overwrite"];
+    run_zk_with_input(&server, &overwrite, &dump).await.text();
+    assert_eq!(run_zk(&server, "dump /q").await.out, dump);
+}
+
+#[tokio::test]
+async fn a_load_raises_the_counter_of_a_queue_that_exists() {
+    let (_from, dump) = dump_used_queue().await;
     let to = TestServer::start().await.unwrap();
-    for item in ["v", "w", "x", "y", "z"] {
-        run_zk(&to, &format!("queue put /q {item}")).await.text();
-    }
-    for policy in ["keep", "overwrite"] {
-        let load = run_zk_with_input(&to, &["load", "--existing", policy], &dump).await;
-        load.assert_exit(1, "--renumber");
-    }
-    let renumber = ["load", "--existing", "keep", "--renumber"];
-    run_zk_with_input(&to, &renumber, &dump).await.text();
-    assert_eq!(take_items(&to, 7).await, "vwxyzde");
+    run_zk(&to, "queue put /q x").await.text();
+    let keep = ["load", "--existing", "keep"];
+    run_zk_with_input(&to, &keep, &dump).await.text();
+    run_zk(&to, "queue put /q y").await.text();
+    assert_eq!(take_items(&to, 4).await, "xdey");
+}
+
+#[tokio::test]
+async fn a_negative_sequence_end_is_refused() {
+    let server = TestServer::start().await.unwrap();
+    let line = r#"{"path":"/q","sequence_end":-1}"#;
+    let load = run_zk_with_input(&server, &["load"], line).await;
+    load.assert_exit(1, "line 1: the sequence_end of /q is negative");
 }
 
 #[tokio::test]

@@ -28,9 +28,6 @@ pub(crate) struct LoadArgs {
     /// What to do with znodes that exist. zk must be allowed to read them
     #[arg(long, default_value = "fail")]
     existing: ExistingNodePolicy,
-    /// Give sequential znodes new numbers, if newer znodes have their old ones
-    #[arg(long)]
-    renumber: bool,
     /// The file. Without it, zk reads from standard input
     file: Option<PathBuf>,
 }
@@ -39,7 +36,8 @@ pub(crate) fn run(options: &GlobalOptions, args: &LoadArgs) -> Result {
     let (tree, tops) = with_spinner("reading the dump", || read_dump(args))?;
     let args = SubtreeArgs {
         existing: args.existing,
-        renumber: args.renumber,
+        renumber: false,
+        is_from_dump: true,
         dry_run: false,
     };
     block_on(async {
@@ -122,6 +120,8 @@ impl DumpReader {
             !self.origins.contains_key(path.as_str()),
             "{path} comes twice, or after one of its descendants"
         );
+        let sequence_end = line.sequence_end.unwrap_or(0);
+        ensure!(sequence_end >= 0, "the sequence_end of {path} is negative");
         match self.parent_kind(path) {
             None => _ = self.tops.insert(line.path.clone()),
             Some(NodeKind::Ephemeral) => bail!("the parent of {path} is ephemeral"),
@@ -137,7 +137,7 @@ impl DumpReader {
             acl: number,
             stat: StatPersisted {
                 ephemeral_owner: line.owner()?.to_raw(),
-                cversion: line.sequence_end.unwrap_or(0),
+                cversion: sequence_end,
                 ..StatPersisted::default()
             },
         })?;

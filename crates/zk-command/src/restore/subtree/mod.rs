@@ -41,6 +41,9 @@ pub(super) struct SubtreeArgs {
     /// Only print the plan for --subtree
     #[arg(long)]
     dry_run: bool,
+    /// A dump does not identify its znodes, so a znode with the same path counts as the same.
+    #[arg(skip)]
+    is_from_dump: bool,
 }
 
 /// The action for a znode that exists.

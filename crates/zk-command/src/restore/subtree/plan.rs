@@ -4,6 +4,7 @@
 //! A sequential name says nothing about the content: a parent that was deleted and created again
 //! issues the same names to other znodes. So `--existing` never applies to such a pair. The
 //! source's znodes keep their numbers only if no newer znode has one of them or a lower one.
+//! A dump cannot tell such a pair apart, so there `--existing` decides, and only counters rise.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -313,7 +314,7 @@ impl<'a> Planner<'a> {
             return Ok(());
         }
         let (counter, newer) = self.count_newer_children(parent, end).await?;
-        if newer > 0 {
+        if newer > 0 && !self.args.is_from_dump {
             let kind = if self.args.renumber {
                 NoteKind::Renumber
             } else {
@@ -456,7 +457,8 @@ impl<'a> Planner<'a> {
         Ok(Some(LiveNode {
             stat,
             // Another ensemble may have used the same zxid, but not at the same time.
-            is_original: stat.czxid == source.stat().czxid && stat.ctime == source.stat().ctime,
+            is_original: self.args.is_from_dump
+                || (stat.czxid == source.stat().czxid && stat.ctime == source.stat().ctime),
             has_same_data: data == source.data().unwrap_or_default(),
             other_acl: (acl != source_acl).then_some(acl),
         }))

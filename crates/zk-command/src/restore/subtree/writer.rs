@@ -245,7 +245,7 @@ impl<'a> SubtreeWriter<'a> {
             None => Ok(()),
             Some(name) => Err(anyhow!(
                 "a client has just created {}, and the source needs the numbers below {to}; run \
-                 the command again with --existing keep --renumber",
+                 the command again with --existing keep --renumber (zk load: without --renumber)",
                 join(&parent, name)
             )
             .into()),
