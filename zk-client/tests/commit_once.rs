@@ -346,15 +346,15 @@ async fn a_fixed_name_needs_no_writable_acl_and_creates_no_root() {
 }
 
 /// Starts a server whose tree has no room for a further key of the client.
-async fn start_with_full_tree(has_key: bool) -> (TestServer, Client) {
+async fn start_with_full_tree(key_count: usize) -> (TestServer, Client) {
     let start = TestServer::start_with(|config| config.core.memory.tree_bytes = Some(1 << 20));
     let server = start.await.unwrap();
     let zk = server.client().await.unwrap();
     zk.ensure("/count").await.unwrap();
     zk.ensure("/.zk-markers").await.unwrap();
-    if has_key {
-        zk.txn().set("/count", "").commit_once().await.unwrap();
-    }
+    let writes = (0..key_count).map(|_| zk.txn().set("/count", "").commit_once());
+    try_join_all(writes).await.unwrap();
+    assert_eq!(child_count(&zk, "/.zk-markers").await, key_count);
     for bytes in [100_000, 1_000, 1] {
         let filler = zk.create("/filler-", vec![0; bytes]).sequential();
         while filler.clone().await.is_ok() {}
@@ -366,7 +366,7 @@ async fn start_with_full_tree(has_key: bool) -> (TestServer, Client) {
 
 #[tokio::test]
 async fn transactions_share_one_key_if_a_full_tree_refuses_more() {
-    let (_server, zk) = start_with_full_tree(true).await;
+    let (_server, zk) = start_with_full_tree(1).await;
     // A refused transaction leaves the key to the others.
     let too_large = zk.txn().set("/count", vec![0; 1000]).commit_once().await;
     assert_eq!(too_large.unwrap_err().kind(), ErrorKind::QuotaExceeded);
@@ -377,8 +377,26 @@ async fn transactions_share_one_key_if_a_full_tree_refuses_more() {
 }
 
 #[tokio::test]
+async fn refused_transactions_delete_all_keys_but_one() {
+    let (server, zk) = start_with_full_tree(5).await;
+    for _ in 0..10 {
+        let too_large = zk.txn().set("/count", vec![0; 1000]).commit_once().await;
+        assert_eq!(too_large.unwrap_err().kind(), ErrorKind::QuotaExceeded);
+    }
+    zk.txn().set("/count", "").commit_once().await.unwrap();
+    let observer = server.client().await.unwrap();
+    let deletions = async {
+        while child_count(&observer, "/.zk-markers").await != 1 {
+            tokio::task::yield_now().await;
+        }
+    };
+    let limit = Duration::from_secs(60);
+    tokio::time::timeout(limit, deletions).await.unwrap();
+}
+
+#[tokio::test]
 async fn a_session_without_any_key_is_refused_by_a_full_tree() {
-    let (_server, zk) = start_with_full_tree(false).await;
+    let (_server, zk) = start_with_full_tree(0).await;
     let error = zk.txn().set("/count", "").commit_once().await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::QuotaExceeded);
     assert_eq!(error.outcome(), Outcome::NotApplied);

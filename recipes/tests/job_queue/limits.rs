@@ -97,12 +97,12 @@ async fn a_queue_that_a_full_quota_has_stopped_drains_when_the_quota_is_raised()
 #[tokio::test]
 async fn a_queue_that_has_filled_the_tree_drains_although_each_job_fails_twice() {
     // The sizes are just below the steps in which the server counts memory.
-    // In the last case, the jobs fill the tree, and their claims take all the room of the session.
+    // In the last case, the claims and the keys of the worker compete for its room in the tree.
     let cases = [
         (10, 52, 1),
         (10, 500, 300),
         (32, 4020, 1000),
-        (200, 4020, 300),
+        (80, 4020, 300),
     ];
     for (count, args_bytes, error_bytes) in cases {
         let start = TestServer::start_with(|config| config.core.memory.tree_bytes = Some(1 << 20));

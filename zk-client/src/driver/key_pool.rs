@@ -74,6 +74,12 @@ impl KeyPool {
 }
 
 impl KeyLoan {
+    /// Whether the session has no other key.
+    pub(crate) fn is_only_key(&self) -> bool {
+        let state = self.0.state();
+        state.loan_count == 1 && state.idle.is_empty()
+    }
+
     /// Makes the key idle. At the limit, this returns the oldest idle key for deletion.
     pub(crate) fn give_back(self, key: IdleKey) -> Option<IdleKey> {
         let idle = &mut self.0.state().idle;

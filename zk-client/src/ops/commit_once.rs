@@ -303,9 +303,16 @@ impl IdempotencyKey {
                 }
                 // The servers have rejected the writes, and no other attempt is on its way.
                 (Outcome::NotApplied, Some(1..), _)
-                | (Outcome::NotApplied, _, ErrorKind::QuotaExceeded)
                 | (Outcome::NotApplied, None, ErrorKind::Unimplemented) => {
                     self.return_to_session(0);
+                    return Err(error);
+                }
+                // A full tree may refuse a new key, so the session keeps one. It deletes the
+                // others, because they take the room of its claims and locks.
+                (Outcome::NotApplied, _, ErrorKind::QuotaExceeded) => {
+                    if self.loan.is_only_key() {
+                        self.return_to_session(0);
+                    }
                     return Err(error);
                 }
                 // The ACL of the handle excludes the client itself, so no other key would work.
