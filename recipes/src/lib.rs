@@ -116,7 +116,7 @@
 //! a server answers. A `Config` can [start from a file](guide::configuration).
 //!
 //! A recipe finds out whether the servers have applied a write whose reply was lost, so it applies
-//! each write exactly once. If the session ends first, or if the ACLs allow no [marker](#markers),
+//! each write exactly once. If the session ends first, or if the ACLs allow no marker,
 //! the [`outcome`](Error::outcome) of the error is unknown.
 //!
 //! ## Read-only servers
@@ -181,124 +181,9 @@
 //!
 //! # Permissions
 //!
-//! With a chosen ACL, a recipe works with the permissions that Curator's recipe needs. None needs
-//! ADMIN, or any permission on `/`. The letters are those of `zk setAcl`: create, delete, read and
-//! write. [The guide](guide::acls) shows how to set ACLs.
-//!
-//! | Recipe | On its path | Elsewhere |
-//! |---|---|---|
-//! | caches, `Config`, `Provider`, `Ddns`, `LeaderView`, `PartitionView`, other readers | `r` | |
-//! | locks, elections, `DoubleBarrier`, `Group`, `WorkerIds`, `TimeLease` | `cdr` | |
-//! | `Semaphore`, `Registry`, `Fleet`, `Partitioner` | `cr` | |
-//! | a `Semaphore` that is shared with kazoo | `cdr` | `cdr` on `<path>-__lock__` |
-//! | `TaskPool`, `TwoPhaseCommit` | `cdr` | |
-//! | `CronJob` | `crw` | |
-//! | `JobQueue` | `cdrw` | |
-//! | a `JobQueue` that only adds jobs | | `cr` on `<path>/ready` and `<path>/delayed` |
-//! | counters, values, `IdAllocator` | `rw` | |
-//! | `ConfigStore` | `rw`; `cdrw` for revisions, and to begin or end a rollout | |
-//! | a `Config` with `report_as` | `cr`, or only `r` | with only `r`: `cdr` on `<path>/instances` |
-//! | `Barrier`, `PersistentNode`, `TtlNode` | | `cd` on the parent |
-//! | the producer of a queue | `cr` | |
-//! | a consumer with `items()` | `dr`; `cdr` to put items back | |
-//! | a consumer with `deliveries()` | `dr` | `cdr` on `<path>-claims` |
-//!
-//! If the recipe's path is missing, its first user also needs `c` on the parent. Clients must be
-//! able to read each other's contenders, members and items, and the workers of a `JobQueue` must
-//! also be able to write its jobs.
-//!
-//! A producer reads the ACL that it gives to its items. So if you have chosen an ACL for it, it
-//! needs only `c`, unless the queue has a limit.
-//!
-//! Consumers create `<path>-claims` if they may. If you drop a stream of `items()` during a
-//! removal, and it may not put the item back, only the next stream of that queue value can return
-//! the item. Use `deliveries()` for such a consumer.
-//!
-//! ## ACLs of new znodes
-//!
-//! The znodes below a protected path are no more open than that path. A znode is *open* if
-//! everybody has `cdrw` on it. The recipe's own path and its parents inherit nothing: if they are
-//! missing, they get the ACL of the handle, as with a plain create. A container lacks `w` for the
-//! users with `c`, because the servers would delete its data.
-//!
-//! You have *chosen* an ACL if you have called `default_acl`, `with_acl` or [`LockOptions::acl`],
-//! even with an open one.
-//!
-//! - **Items, jobs, claims, contenders, members, instances and reports** get the chosen ACL.
-//!   Without one, they get a copy of their directory's ACL. If that directory is open, or has a
-//!   reader that the recipe's path lacks, they get a copy of the path's ACL.
-//! - **Directories**, the records of leases, and the exit log of a fleet get a copy of a protected
-//!   path's ACL, and the handle's ACL if the path is open. A subdirectory already gets a chosen ACL
-//!   if everybody has `c` on the path.
-//! - **Records** are revisions, tasks, progress, proposals, votes, and their directories. They also
-//!   get a copy of a protected path's ACL, and the handle's ACL if the path is open.
-//! - **Items and jobs that move** keep their ACL, and **staged values** get that of the value.
-//!   [`with_acl_of`](zk_client::Handle::with_acl_of) gives your own znodes the ACL that a staged
-//!   value would get.
-//!
-//! A copy adds the permissions that the users of the recipe need:
-//!
-//! - A user with `c` gets `w` on contenders, members, instances and reports.
-//! - A user with `cr` on the path gets `cdrw` on the znodes of the second group, except on the
-//!   directories of a `JobQueue`.
-//! - A user with `d` or `cr` on a queue gets `cdrw` on the directory of the claims.
-//! - A user with `cd` or `cw` on the path gets `cdw` on records, and on the directories of a
-//!   `JobQueue`. Nobody gains `r` on these.
-//!
-//! For the first group, a client remembers each ACL for 30 s, so its new znodes follow a change
-//! within that time. A client that uses the path at least every 15 s reads the ACL in the
-//! background. After a longer pause, a call can need one more round trip. A lock without
-//! [data](LockOptions::data) then sends the read together with its contender, and replaces the
-//! contender if the ACL was wrong.
-//!
-//! ## Hidden password hashes
-//!
-//! Servers show the hashes of `digest` entries only to a client with ADMIN. Any other client knows
-//! only its own login, and the users in the ACL of its handle. It matches them with the hidden
-//! entries by name, so change the default ACL whenever you change a password. A client with several
-//! logins cannot name one of them alone, so it needs such an ACL. A certificate counts as a login.
-//!
-//! Without a chosen ACL, a client treats the hashes that it does not know like this:
-//!
-//! - It leaves out the users that have ADMIN, and logs a warning. They cannot read the new znode,
-//!   but can delete it, and can wait behind it for a lock.
-//! - If another user would be locked out, or the only consumer of a queue, the call fails with
-//!   `NoAuth` and names the remedy. So does a call that may not read the ACL.
-//!
-//! With a chosen ACL that lacks such a user, a directory gets that ACL, and a record becomes
-//! *private*: it has only the entries that its creator knows. A revision and an item that moves
-//! always become private instead of failing. The client logs a warning in these cases. `stage()`
-//! fails if the unknown user may read the value.
-//!
-//! To avoid all this, give the clients ADMIN, or a default ACL that names all users of the path.
-//! The schemes `sasl`, `x509` and `ip` hide nothing.
-//!
-//! ## Markers
-//!
-//! A session keeps a few ephemeral znodes, its *markers*, to find out whether a write without a
-//! reply was applied. Never write to a marker, because its session could then report a lost write
-//! as applied. A session uses the first of these places that the ACLs allow:
-//!
-//! 1. `/.zk-markers`, below the chroot. The setting
-//!    [`marker_directory`](zk_client::ClientConfig::marker_directory) replaces this path, and so
-//!    does the flag `--marker-directory` of `zk`.
-//! 2. `.zk-markers` in an ancestor of the recipe's path, beginning at the root. For `/shop/jobs`,
-//!    that is `/shop/.zk-markers`. If that directory belongs to another user, the session creates
-//!    its own beside it. For a transaction of your own, the deepest place is beside a znode that it
-//!    sets, or beside the directory of its other znodes.
-//! 3. `.zk-markers` among the claims of `deliveries()`, or in the path of `WorkerIds`. Only these
-//!    two use this place, because they need a marker as their fence.
-//!
-//! If the ACLs allow no marker, the client warns once, and tries each refused place again after a
-//! minute. Until then, a write whose reply is lost fails with `Outcome::Unknown`, and the client
-//! does not retry it. Members and registrations still recover by themselves.
-//!
-//! A marker gets the ACL of the handle, which must let the client read and write. All clients that
-//! may create the directory may also create and delete markers in it, unless their hashes are
-//! unknown to its creator. To choose other permissions, create the directory yourself, with `cd`
-//! for each client.
-//!
-//! The directory and the markers count towards quotas. Each session keeps up to 64 idle markers.
+//! What a recipe creates is as protected as the place where it lies. [The rules for
+//! ACLs](guide::acl_rules) have the permissions of each recipe, the ACLs of its znodes, and the
+//! places of its markers.
 //!
 //! # Compatibility
 //!
@@ -326,7 +211,8 @@
 //!
 //! - while a consumer waits for an item, or has found only a few
 //! - in the formats of kazoo, and for priorities and delays
-//! - for protected items, unless the consumer may write them and would give them the same ACL
+//! - for protected items, unless the consumer may write them, and they have its chosen ACL or
+//!   that of their directory
 //! - while an item that this `Queue` has given back is still there
 //! - for `items()` with a codec, because the consumer must leave an item that it cannot decode
 //!

@@ -27,6 +27,7 @@ mod run;
 mod servers;
 mod situations;
 mod surroundings;
+mod users;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -78,6 +79,7 @@ const RULES: &[(&str, Rule)] = &[
     ("leave", rules::leaving_ends_with_the_session),
     ("acl", rules::the_acl_protects_every_znode),
     ("source", surroundings::derived_znodes_follow_the_path),
+    ("users", users::each_user_has_its_rights),
     ("burst", surroundings::abandoned_calls_share_their_search),
     ("foreign", rules::foreign_data_stays),
     ("pause", rules::failed_work_returns_after_a_pause),

@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 use zk_client::{Connect, Transport, async_trait};
+use zk_proto::inheritance::Inheritance;
 use zk_proto::path::parent_of;
 use zk_proto::{
     Acl, ConnectResponse, Create, CreateMode, ErrorCode, ExtendedOp, MultiOp, MultiResult, OpCode,
@@ -318,7 +319,8 @@ impl NetworkState {
             parent.had_children = true;
         }
         if role == Role::Subject {
-            self.created.push((path.clone(), create.acl.clone()));
+            let acl = self.read_stored_acl(creator, &path, &create.acl);
+            self.created.extend(acl.map(|acl| (path.clone(), acl)));
         }
         let mode = create.mode().unwrap();
         if mode == CreateMode::Container {
@@ -331,6 +333,30 @@ impl NetworkState {
             was_created_empty: create.data.as_ref().is_none_or(Bytes::is_empty),
         };
         self.znodes.insert(path, znode);
+    }
+
+    /// Reads an ACL that the server has chosen. Returns `None` if the creator cannot, for example
+    /// because the same transaction has deleted the znode.
+    fn read_stored_acl(
+        &mut self,
+        creator: SessionId,
+        path: &str,
+        sent: &[Acl],
+    ) -> Option<Vec<Acl>> {
+        if Inheritance::parse(sent).is_none() {
+            return Some(sent.to_vec());
+        }
+        let mut connections = self.connections.iter_mut().rev();
+        let connection = connections.find(|connection| connection.session == Some(creator))?;
+        let reply = connection
+            .call(&Request::GetAcl { path: path.into() })
+            .ok()?;
+        let mut reader = Reader::new(&reply);
+        ReplyHeader::decode(&mut reader).unwrap();
+        match Response::decode(OpCode::GET_ACL, &mut reader) {
+            Ok(Response::Acl(acl, _)) => Some(acl),
+            _ => None,
+        }
     }
 
     fn record_close(&mut self, session: SessionId) {

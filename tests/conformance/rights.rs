@@ -10,9 +10,9 @@ use zk_recipes::Error;
 use super::Verdict::{self, Passed};
 use super::network::{Fault, Role};
 use super::run::LifecycleStep::Prepare;
-use super::run::{CYCLE, TableCell, TestRun};
+use super::run::{CYCLE, TableCell, TestRun, is_marker};
 use super::situations::{move_to_chroot, run_cycle_with_fault};
-use super::surroundings::{follows_the_path, is_callers_znode};
+use super::surroundings::is_callers_znode;
 
 /// The ACLs that an operator has set before the application starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,7 +42,7 @@ pub(super) fn a_recipe_needs_few_rights(cell: &mut TableCell) -> Result<Verdict>
                     run.steps(&[*step]).await?;
                     check_marker_places(&run, &recipe, rights)?;
                 }
-                check_derived_acls(&run, &recipe, rights)?;
+                check_derived_acls(&run, rights)?;
                 run.check_no_ephemerals()
             });
             result.with_context(|| format!("{rights:?} as {subject}"))?;
@@ -113,10 +113,10 @@ async fn restrict(run: &mut TestRun, recipe: &str, rights: Rights, subject: &str
     run.client.add_auth("digest", login(subject)).await?;
     run.admin.add_auth("digest", login(PEER)).await?;
 
-    // A recipe protects its znodes, so it shares them only with users whose hashes it knows.
+    // Without the extensions, a recipe shares its znodes only with users whose hashes it knows.
     let has_hidden_peer =
         subject != PEER && (rights == Rights::WithoutAdmin || has_records(recipe));
-    let needs_hashes = recipe == "ConfigStore" || has_hidden_peer;
+    let needs_hashes = !run.has_extensions && (needs_operators_hash(recipe) || has_hidden_peer);
     // A worker writes each job that it begins.
     let shared_perms = match recipe {
         "JobQueue" => Perms::READ | Perms::WRITE,
@@ -140,7 +140,7 @@ async fn restrict(run: &mut TestRun, recipe: &str, rights: Rights, subject: &str
 }
 
 /// The permissions on the recipe's path that the rustdoc names for the calls of the subject.
-fn role_perms(run: &TestRun, recipe: &str) -> Perms {
+pub(super) fn role_perms(run: &TestRun, recipe: &str) -> Perms {
     let properties = run.recipe.properties();
     Perms::READ
         | match recipe {
@@ -173,12 +173,12 @@ fn check_marker_places(run: &TestRun, recipe: &str, rights: Rights) -> Result<()
 }
 
 /// A derived znode keeps the readers of the path. Hidden hashes make no znode public.
-fn check_derived_acls(run: &TestRun, recipe: &str, rights: Rights) -> Result<()> {
+fn check_derived_acls(run: &TestRun, rights: Rights) -> Result<()> {
     let state = run.network.state();
     for (path, acl) in &state.created {
         let znode = state.znodes.get(path);
         let is_kept = znode.is_some_and(|znode| !znode.mode.is_ephemeral());
-        if !path.contains(PATH) || !follows_the_path(recipe, path) {
+        if !path.contains(PATH) || is_marker(path) {
             continue;
         }
         let has_id = |id: Id| acl.iter().any(|entry| entry.id == id);
@@ -186,12 +186,23 @@ fn check_derived_acls(run: &TestRun, recipe: &str, rights: Rights) -> Result<()>
             Rights::DefaultAcl if is_kept && !is_callers_znode(path) => {
                 has_id(Id::new("digest", READER))
             }
-            Rights::RestrictedRoot => true,
             _ => !has_id(Id::anyone()),
         };
         ensure!(is_right, "{path} has {acl:?}");
     }
     Ok(())
+}
+
+/// These recipes do not even leave out an administrator. The last four create their own path.
+fn needs_operators_hash(recipe: &str) -> bool {
+    const RECIPES: [&str; 5] = [
+        "ConfigStore",
+        "Barrier",
+        "PersistentNode",
+        "TtlNode",
+        "TreeCache",
+    ];
+    recipe.ends_with("Queue") || RECIPES.contains(&recipe)
 }
 
 fn has_records(recipe: &str) -> bool {
@@ -228,7 +239,7 @@ const RECIPES_WITH_UNLISTED_PATH: &[&str] = &[
 const PATH: &str = "/shop/recipe";
 
 // The users, each with the hash of its login.
-const OPERATOR: &str = "operator:7jWRZ6rRChO2XKqMVWLii1hb7YQ=";
-const SUBJECT: &str = "subject:0IkKNXPT13CMTCW+szwdyk8nLqk=";
-const PEER: &str = "peer:Rs5V+Ew7SbXoWmOwECr+HQtgtGA=";
-const READER: &str = "reader:TwMYkJISsEPORbrSYGWeRLjeNEk=";
+pub(super) const OPERATOR: &str = "operator:7jWRZ6rRChO2XKqMVWLii1hb7YQ=";
+pub(super) const SUBJECT: &str = "subject:0IkKNXPT13CMTCW+szwdyk8nLqk=";
+pub(super) const PEER: &str = "peer:Rs5V+Ew7SbXoWmOwECr+HQtgtGA=";
+pub(super) const READER: &str = "reader:TwMYkJISsEPORbrSYGWeRLjeNEk=";

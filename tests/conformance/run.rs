@@ -122,6 +122,7 @@ impl TableCell {
             builder: builder.random_seed(!seed),
             network,
             root,
+            has_extensions: self.has_extensions,
         })
     }
 
@@ -155,6 +156,7 @@ pub(super) struct TestRun {
     pub(super) network: Network,
     /// The parent of the recipe's path.
     pub(super) root: String,
+    pub(super) has_extensions: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

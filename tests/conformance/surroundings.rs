@@ -45,7 +45,6 @@ pub(super) fn a_recipe_outlives_the_runtime_of_its_caller(cell: &mut TableCell) 
 /// the ACL of the path.
 pub(super) fn derived_znodes_follow_the_path(cell: &mut TableCell) -> Result<Verdict> {
     let acl = vec![Acl::new(Perms::ALL, Id::new("ip", "127.0.0.0/8"))];
-    let recipe = cell.recipe_type().to_owned();
     cell.check(async |mut run| {
         run.admin
             .create(&run.actors.peer.path, "")
@@ -58,28 +57,13 @@ pub(super) fn derived_znodes_follow_the_path(cell: &mut TableCell) -> Result<Ver
                 let Some((actual, _)) = run.admin.get_acl(&path).submit().optional().await? else {
                     continue;
                 };
-                let is_derived = path != run.root && follows_the_path(&recipe, &path);
+                let is_derived = path != run.root && !is_marker(&path);
                 let is_same = run.network.state().is_same_acl(&path, &actual, &acl);
                 ensure!(!is_derived || is_same, "{path} has {actual:?}");
             }
         }
         Ok(())
     })
-}
-
-/// Whether the znode gets its ACL from the actors' path. Some descriptions give a recipe a child of
-/// that path, and a recipe's own path inherits no ACL.
-pub(super) fn follows_the_path(recipe: &str, path: &str) -> bool {
-    const RECIPES_AT_A_CHILD: &[&str] = &[
-        "Barrier",
-        "ChildrenCache",
-        "MultiLock",
-        "PersistentNode",
-        "TreeCache",
-        "TtlNode",
-    ];
-    let is_own_path = RECIPES_AT_A_CHILD.contains(&recipe) && is_callers_znode(path);
-    !is_own_path && !is_marker(path)
 }
 
 /// Whether the znode is an item or a job, or has a name that the caller has chosen for it.

@@ -73,6 +73,7 @@
 //! | [`child_pages`](Handle::child_pages) | pages of 1 MiB | all names, then a read per child |
 //! | [`delete_all`](Handle::delete_all) | atomic up to about 20,000 znodes | not atomic |
 //! | [`create_or_set`](Handle::create_or_set) | one request | two, if the znode is missing |
+//! | the creates of a recipe | the server copies the ACL | the client reads it first |
 //! | [`linearizable`](ops::Get::linearizable) | a quorum confirms the read | an extra write |
 //!
 //! `add` and `take` are applied exactly once in both cases, also after a lost reply.

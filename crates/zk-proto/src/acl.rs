@@ -51,6 +51,36 @@ impl Id {
     pub fn anyone() -> Self {
         Self::new("world", "anyone")
     }
+
+    pub(crate) fn is_anyone(&self) -> bool {
+        self.scheme == "world" && self.id == "anyone"
+    }
+
+    /// Whether this is a `digest` identity without its hash. A client without ADMIN reads `user:x`
+    /// in place of `user:hash`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_hidden_hash(&self) -> bool {
+        matches!(self.split_digest(), Some((_, None)))
+    }
+
+    /// Compares two identities. A hash that is hidden or missing matches each hash of its user.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_same_user(&self, other: &Self) -> bool {
+        match (self.split_digest(), other.split_digest()) {
+            (Some((user, None)), Some((other_user, _)))
+            | (Some((user, _)), Some((other_user, None))) => user == other_user,
+            _ => self == other,
+        }
+    }
+
+    /// The user of a `digest` identity, and its hash if the server has shown it.
+    fn split_digest(&self) -> Option<(&str, Option<&str>)> {
+        const HIDDEN_HASH: &str = "x";
+        let (user, hash) = self.id.split_once(':').unwrap_or((&self.id, HIDDEN_HASH));
+        (self.scheme == "digest").then_some((user, (hash != HIDDEN_HASH).then_some(hash)))
+    }
 }
 
 /// One entry of an access control list.
@@ -80,6 +110,13 @@ impl Acl {
     pub fn open() -> Self {
         Self::new(Perms::ALL, Id::anyone())
     }
+}
+
+/// The permissions that `acl` gives to every client.
+#[must_use]
+pub fn public_perms(acl: &[Acl]) -> Perms {
+    let public = acl.iter().filter(|entry| entry.id.is_anyone());
+    public.map(|entry| entry.perms).collect()
 }
 
 /// Layout: string scheme, string id.

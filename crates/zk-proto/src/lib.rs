@@ -24,6 +24,7 @@ mod error_code;
 mod extension;
 mod frame;
 mod ids;
+pub mod inheritance;
 mod op;
 pub mod path;
 pub mod quorum;
@@ -36,7 +37,7 @@ mod txn;
 mod txnlog;
 mod watch;
 
-pub use acl::{Acl, Id, Perms};
+pub use acl::{Acl, Id, Perms, public_perms};
 pub use chunked_buffer::ChunkedBuffer;
 pub use client_codec::{ClientCodec, RawReply, ReplyError, ServerMessage, write_request};
 pub use codec::{DecodeError, Reader, Record, Writer};

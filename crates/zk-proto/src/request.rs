@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::acl::decode_acls;
+use crate::inheritance::Inheritance;
 use crate::{
     Acl, DecodeError, ExtendedOp, List, OpCode, PageRequest, Reader, Record, Writer, Xid, Zxid,
 };
@@ -255,6 +256,15 @@ impl From<ExtendedOp> for MultiOp {
 }
 
 impl MultiOp {
+    /// The ACL of an ordinary create, if it follows another znode.
+    #[must_use]
+    pub fn inheritance(&self) -> Option<Inheritance<'_>> {
+        match self {
+            Self::Create(create) => Inheritance::parse(&create.acl),
+            _ => None,
+        }
+    }
+
     /// The operation.
     #[must_use]
     pub const fn op_code(&self) -> OpCode {
@@ -557,8 +567,20 @@ impl Request {
     #[must_use]
     pub fn is_extension(&self) -> bool {
         match self {
-            Self::Multi(ops) => ops.iter().any(|op| matches!(op, MultiOp::Extended(_))),
+            Self::Multi(ops) if ops.iter().any(|op| matches!(op, MultiOp::Extended(_))) => true,
             Self::Extended(_) | Self::List(_) | Self::Page(_) | Self::QuorumSync { .. } => true,
+            _ => self.inherits_acl(),
+        }
+    }
+
+    /// Whether a create or a setACL of this request has an [`Inheritance`].
+    #[must_use]
+    pub fn inherits_acl(&self) -> bool {
+        match self {
+            Self::Create(Create { acl, .. }) | Self::SetAcl { acl, .. } => {
+                Inheritance::parse(acl).is_some()
+            }
+            Self::Multi(ops) => ops.iter().any(|op| op.inheritance().is_some()),
             _ => false,
         }
     }

@@ -29,8 +29,8 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::try_join;
 use tokio::time::timeout;
-use zk_client::__private::AclRule;
 use zk_client::{AsHandle, ErrorKind, Handle, OwnedNode, Stat, WatchEvent, Zxid};
+use zk_proto::inheritance::AclRole;
 
 use crate::error::{Error, Result};
 use crate::guard::held_nodes::{HeldNodes, delete_owned_node};
@@ -136,7 +136,7 @@ impl DoubleBarrier {
     ) -> Self {
         let zk = zk.as_handle();
         let path = path.into();
-        let zk = &zk.for_recipe(&path, AclRule::Directory);
+        let zk = &zk.for_recipe(&path, AclRole::Directory);
         let lock_queue = LockQueue::new(zk, path, options).for_resource(Resource::Membership);
         Self {
             lock_queue,
@@ -178,9 +178,8 @@ impl DoubleBarrier {
             if !wait_for_previous_round(&self.lock_queue, waiting).await? {
                 return Ok(None);
             }
-            let acl = self.lock_queue.read_contender_acl(&zk).await?;
             let label = member_label(self.members);
-            let create = self.lock_queue.prepare_create(&zk, &label, &acl);
+            let create = self.lock_queue.prepare_create(&zk, &label);
             let node = create.protected().owned().await?;
             let arrived = node.stat().czxid;
             let own = self.lock_queue.hold(node);
@@ -279,7 +278,6 @@ impl DoubleBarrier {
 
         // A member that arrives after the list is part of the round too, and its count can be
         // higher. The probe gets the expected number only if no child has been created since.
-        let zk = zk.with_derived_acl().await?;
         let probe = child_path(directory, PROBE_PREFIX);
         let expected = format!("{probe}{:010}", next_sequence_number(&children.stat));
         let txn = zk.txn().op(zk.create(probe, "").sequential());
@@ -441,7 +439,13 @@ async fn delete_ready_node_with_lock(
 
     let path = format!("{directory}{LOCK_SUFFIX}");
     while has_ready_node(zk, ready, began).await? {
-        match zk.create(&*path, "").ephemeral().owned().await {
+        match zk
+            .create(&*path, "")
+            .ephemeral()
+            .role(AclRole::Member)
+            .owned()
+            .await
+        {
             Ok(lock) => end_round(lock, ready, began).await?,
             Err(error) if error.kind() == ErrorKind::NodeExists => {
                 // Do not wait for a znode that may never go away: a persistent one, or the lock of

@@ -8,8 +8,9 @@
 use std::time::Duration;
 
 use tracing::warn;
-use zk_client::__private::{AclRule, KEEP_NODE};
+use zk_client::__private::KEEP_NODE;
 use zk_client::{AsHandle, ErrorKind, Handle, Stat};
+use zk_proto::inheritance::AclRole;
 use zk_proto::path::parent_of;
 
 use crate::error::{Error, Result};
@@ -53,9 +54,13 @@ impl Barrier {
     /// Returns the barrier at a path. This sends no request.
     #[must_use]
     pub fn new(zk: &impl AsHandle, path: impl Into<String>) -> Self {
+        let path = path.into();
         Self {
-            zk: zk.as_handle().retrying(),
-            path: path.into(),
+            zk: zk
+                .as_handle()
+                .retrying()
+                .with_acl_source(&path, AclRole::Revision),
+            path,
         }
     }
 
@@ -108,8 +113,7 @@ impl Barrier {
     /// which would remove the barrier. A permanent child prevents that. Returns `false` if the
     /// znode is gone.
     async fn keep_node(&self, zk: &Handle) -> Result<bool> {
-        let zk = zk.for_recipe(&self.path, AclRule::Private);
-        match create_once(&zk, &child_path(&self.path, KEEP_NODE)).await {
+        match create_once(zk, &child_path(&self.path, KEEP_NODE)).await {
             Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {
                 warn!(%error, "if the barrier is a container, the servers can remove it");
                 Ok(zk.exists(&*self.path).await?.is_some())

@@ -10,11 +10,12 @@
 //! concurrent promotion checks the version of the value, so it fails if its rollout has ended.
 
 use bytes::Bytes;
-use futures::future::try_join4;
+use futures::future::try_join3;
 use tracing::warn;
 use zk_client::__private::{CzxidFallback, ReadNodes, has_same_readers};
 use zk_client::ops::Pending;
 use zk_client::{Children, ErrorKind, Node, Stat, Txn};
+use zk_proto::inheritance::AclRole;
 
 use super::ConfigStore;
 use super::history::parse_numbers;
@@ -156,8 +157,8 @@ impl<T, C> ConfigStore<T, C> {
             };
             write = withdrawal;
         }
-        let copy = self.zk.with_acl_of(&self.path).await?;
-        write.txn = write.txn.op(copy.create(self.staged_path(), data));
+        let create = self.zk.create(self.staged_path(), data);
+        write.txn = write.txn.op(create.acl_like(&self.path, AclRole::Copy));
         write.try_commit().await
     }
 
@@ -282,10 +283,9 @@ impl<T, C> ConfigStore<T, C> {
 
         // Only the revision of a large value can still be empty.
         let is_large = base.value.data_length.unsigned_abs() as usize > INLINE_REVISION_BYTES_MAX;
-        let (directory, expired, zk, ()) = try_join4(
+        let (directory, expired, ()) = try_join3(
             history.read_directory(),
             history.find_expired(&numbers),
-            async { Ok(self.zk.with_derived_acl().await?) },
             history.fill(newest.filter(|_| is_large)),
         )
         .await?;
@@ -300,7 +300,7 @@ impl<T, C> ConfigStore<T, C> {
         }
         let is_inline = data.len() <= INLINE_REVISION_BYTES_MAX;
         let revision_data = if is_inline { data } else { &[] };
-        let revision = zk.create(history.revision_prefix(), revision_data);
+        let revision = self.zk.create(history.revision_prefix(), revision_data);
         write.txn = write.txn.op(revision.sequential());
 
         let commit = self.try_commit_with_gap(&write, gap, &directory.stat);

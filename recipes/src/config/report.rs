@@ -20,8 +20,9 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
-use zk_client::__private::{AclRule, READS_PER_REQUEST_MAX, pipeline};
+use zk_client::__private::{READS_PER_REQUEST_MAX, pipeline};
 use zk_client::{ErrorKind, Handle, Result, RetryPolicy, Stat};
+use zk_proto::inheritance::AclRole;
 
 use super::RevisionId;
 use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
@@ -189,13 +190,13 @@ impl Reporter {
     pub(super) fn new(zk: &Handle, path: &str, name: &str) -> Self {
         let node_name = format!("{}-{:016x}", escape_name(name), rng().random::<u64>());
         let spec = NodeSpec {
-            zk: zk.for_recipe(path, AclRule::Directory),
+            zk: zk.for_recipe(path, AclRole::Directory),
             path: child_path(&child_path(path, CONFIG_REPORTS), &node_name),
             // An instance that created the configuration's path would choose its ACL.
             parents: ParentRule::NONE,
             // A whole fleet may lack the permission for a long time.
             backoff: RetryPolicy::default().max_backoff(acl_poll_interval()),
-            is_member: true,
+            role: AclRole::Member,
             on_conflict: ConflictPolicy::Replace,
         };
         Self { spec, node: None }

@@ -7,8 +7,9 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use futures::StreamExt;
 use tracing::warn;
-use zk_client::__private::{AclRule, CzxidFallback, pipeline};
+use zk_client::__private::{CzxidFallback, pipeline};
 use zk_client::{AsHandle, Codec, CodecError, Decoder, ErrorKind, Handle, Json, Node};
+use zk_proto::inheritance::AclRole;
 
 use super::history::{RevisionHistory, parse_numbers};
 use super::publication::PublicationBase;
@@ -156,7 +157,7 @@ impl<T, C> ConfigStore<T, C> {
             zk: zk
                 .as_handle()
                 .retrying()
-                .for_recipe(&path, AclRule::Private),
+                .for_recipe(&path, AclRole::Revision),
             path,
             codec,
             check,

@@ -75,13 +75,14 @@ use crate::support::stream::named_stream;
 /// With [`report_as`](ConfigOptions::report_as), a `Config` keeps an ephemeral znode below
 /// `<path>/instances` with its [`revision`](Self::revision), and with the reason why it rejects the
 /// newest value. That costs one write for each publication, staging and withdrawal, and wakes no
-/// other `Config`. The report is [as protected as the path](crate#acls-of-new-znodes), and the
+/// other `Config`. The report is [as protected as the path](crate::guide::acl_rules), and the
 /// reason contains the text of your decoder or check. The report appears once the path exists.
 ///
 /// Reporting needs the permission CREATE on the path, or CREATE, DELETE and READ on an existing
 /// `<path>/instances`. Without them, the `Config` logs warnings, and still follows the value.
-/// With `digest` entries, the instance must also [know the hash](crate#hidden-password-hashes) of
-/// the publisher. Otherwise the publisher cannot read the report, and its wait fails.
+/// With Apache's server and `digest` entries, the instance must also
+/// [know the hash](crate::guide::acl_rules#with-apaches-server) of the publisher. Otherwise the
+/// publisher cannot read the report, and its wait fails.
 pub struct Config<T>(LocalCopy<Option<ActiveValue<T>>>);
 
 impl<T> Clone for Config<T> {

@@ -19,8 +19,8 @@ mod status;
 
 use std::time::Duration;
 
-use zk_client::__private::AclRule;
 use zk_client::{AsHandle, Handle};
+use zk_proto::inheritance::AclRole;
 
 pub use run::CronRun;
 pub use schedule::Schedule;
@@ -179,7 +179,7 @@ impl CronJob {
     ) -> Self {
         let path = path.into();
         Self {
-            zk: zk.as_handle().for_recipe(&path, AclRule::Directory),
+            zk: zk.as_handle().for_recipe(&path, AclRole::Directory),
             path,
             host: host.into(),
             schedule,

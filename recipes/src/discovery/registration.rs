@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use zk_client::{Handle, RetryPolicy, Stat};
+use zk_proto::inheritance::AclRole;
 
 use super::registry::encode_registration;
 use crate::error::{Error, Result};
@@ -52,7 +53,7 @@ impl<P: Serialize + DeserializeOwned> Registration<P> {
             path,
             parents: ParentRule::PERSISTENT,
             backoff: RetryPolicy::default(),
-            is_member: true,
+            role: AclRole::Member,
             on_conflict: ConflictPolicy::ReplaceInstance,
         };
         Ok(Self {

@@ -24,10 +24,9 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::task::coop::consume_budget;
 use tracing::warn;
-use zk_client::__private::{
-    AclRule, CzxidFallback, LeafKind, PIN_PREFIX, ReadNodes, decode_json, pipeline,
-};
+use zk_client::__private::{CzxidFallback, PIN_PREFIX, ReadNodes, decode_json, pipeline};
 use zk_client::{AsHandle, Codec, ErrorKind, Handle, Json, Node};
+use zk_proto::inheritance::AclRole;
 use zk_proto::path::parent_of;
 
 use super::{Provider, ProviderOptions, Registration, RoundRobin, Strategy};
@@ -103,7 +102,7 @@ impl<P> Registry<P> {
     pub fn new(zk: &impl AsHandle, base: impl Into<String>) -> Self {
         let base = base.into();
         Self {
-            zk: zk.as_handle().for_recipe(&base, AclRule::Directory),
+            zk: zk.as_handle().for_recipe(&base, AclRole::Directory),
             base,
             payload: PhantomData,
         }
@@ -175,14 +174,11 @@ impl<P: Serialize + DeserializeOwned> Registry<P> {
                 read_nodes = read_nodes.with(&path, &old.stat);
             }
             let writes = match old.map(|old| old.stat) {
-                None => {
-                    let acl = zk.read_leaf_acl(parent_of(&path), LeafKind::Member).await?;
-                    txn.op(zk.create(&path, &json).acl(&*acl))
-                }
+                None => txn.op(zk.create(&path, &json).role(AclRole::Member)),
                 Some(stat) if stat.ephemeral_owner != 0 => {
-                    let derived = zk.with_acl_of(&path).await?;
+                    let create = zk.create(&path, &json).acl_like(&path, AclRole::Copy);
                     let delete = zk.delete(&path).version(stat.version);
-                    txn.op(delete).op(derived.create(&path, &json))
+                    txn.op(delete).op(create)
                 }
                 // Overwrite the znode instead of replacing it. A new znode would start at version
                 // zero, so it could accept the late write of a client that checks only versions.

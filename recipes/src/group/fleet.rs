@@ -20,8 +20,9 @@ use futures::{StreamExt, stream};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
-use zk_client::__private::{AclRule, ValueNode};
+use zk_client::__private::ValueNode;
 use zk_client::{AsHandle, ErrorKind, Handle, IntoData};
+use zk_proto::inheritance::AclRole;
 
 use super::PersistentNode;
 use crate::cache::{CachedNode, Change, ChildrenCache, Snapshot};
@@ -101,7 +102,7 @@ impl Fleet {
     ) -> Self {
         let path = path.into();
         Self {
-            zk: zk.as_handle().for_recipe(&path, AclRule::Directory),
+            zk: zk.as_handle().for_recipe(&path, AclRole::Directory),
             path,
             options,
         }

@@ -24,8 +24,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
-use zk_client::__private::LeafKind;
 use zk_client::{ErrorKind, Handle, OwnedNode, RetryPolicy, SessionId, SessionRef, Stat, Zxid};
+use zk_proto::inheritance::AclRole;
 use zk_proto::path::parent_of;
 
 use crate::error::{Error, Result};
@@ -57,8 +57,8 @@ pub(crate) struct NodeSpec {
     pub(crate) parents: ParentRule,
     /// The backoff between two attempts.
     pub(crate) backoff: RetryPolicy,
-    /// Whether the znode is protected like its directory. Otherwise it is a recipe's own path.
-    pub(crate) is_member: bool,
+    /// Whether the znode is a member, or a recipe's own path.
+    pub(crate) role: AclRole,
     pub(crate) on_conflict: ConflictPolicy,
 }
 
@@ -333,14 +333,8 @@ impl KeepAliveTask {
     /// Makes one attempt to create the znode.
     async fn create(&mut self, session: &SessionRef) -> Result<()> {
         let data = self.begin_write();
-        let mut create = session.create(&self.spec.path, data).ephemeral();
-        if self.spec.is_member {
-            let acl = session.read_leaf_acl(parent_of(&self.spec.path), LeafKind::Member);
-            let Some(acl) = self.stop.run_until_cancelled(acl).await else {
-                return Ok(());
-            };
-            create = create.acl(&*acl?);
-        }
+        let create = session.create(&self.spec.path, data);
+        let create = create.ephemeral().role(self.spec.role);
         let node = match self.spec.parents.apply(create).owned().await {
             Ok(node) => node,
             Err(error) if error.kind() == ErrorKind::NodeExists => {
@@ -530,7 +524,6 @@ impl KeepAliveTask {
 
 /// Fails if the parent is missing.
 async fn create_container(zk: &Handle, path: &str) -> Result<()> {
-    let zk = zk.with_derived_acl().await?;
     match zk.create(path, "").container().await {
         Err(error) if error.kind() != ErrorKind::NodeExists => Err(error.into()),
         _ => Ok(()),

@@ -4,6 +4,7 @@
 //! its session. So a task watches the znode and recreates it. [`KeepAliveNode`] has the algorithm.
 
 use zk_client::{AsHandle, Handle, IntoData, RetryPolicy, Stat};
+use zk_proto::inheritance::AclRole;
 
 use crate::error::{Error, Result};
 use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
@@ -89,7 +90,7 @@ impl PersistentNode {
             path: path.into(),
             parents: ParentRule::PERSISTENT,
             backoff: RetryPolicy::default(),
-            is_member: false,
+            role: AclRole::Path,
             on_conflict: if options.wait {
                 ConflictPolicy::Wait
             } else {
@@ -107,7 +108,7 @@ impl PersistentNode {
             path: child_path(directory, id),
             parents: ParentRule::OWN_CONTAINER,
             backoff: RetryPolicy::default(),
-            is_member: true,
+            role: AclRole::Member,
             on_conflict: ConflictPolicy::Replace,
         };
         Self(KeepAliveNode::start(spec, data.into_data(), check))

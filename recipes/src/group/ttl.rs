@@ -12,8 +12,8 @@ use futures::future::try_join3;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
-use zk_client::__private::LeafKind;
 use zk_client::{AsHandle, ErrorKind, Handle, IntoData, Node, Parents, RetryPolicy};
+use zk_proto::inheritance::AclRole;
 use zk_proto::path::parent_of;
 use zk_proto::{EphemeralOwner, ErrorCode, TTL_MS_MAX};
 
@@ -108,7 +108,7 @@ impl TtlNode {
         }
 
         let node = TtlRenewer {
-            zk: zk.retrying(),
+            zk: zk.retrying().with_acl_source(&path, AclRole::Revision),
             path: path.clone(),
             data: data.into_data(),
             ttl,
@@ -235,8 +235,7 @@ impl TtlRenewer {
     async fn write_node_and_child(&self) -> Result<()> {
         let zk = &self.zk;
         let child = child_path(&self.path, TTL_CHILD);
-        let acl = zk.read_leaf_acl(&self.path, LeafKind::Member).await?;
-        let create_child = zk.create(&child, "").acl(&*acl).ttl(self.ttl);
+        let create_child = zk.create(&child, "").role(AclRole::Member).ttl(self.ttl);
         // The child shows what the znode is, so one transaction creates both.
         let create = zk.create(&self.path, self.data.clone()).ttl(self.ttl);
         let both = zk.txn().op(create.clone()).op(create_child.clone());

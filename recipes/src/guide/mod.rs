@@ -24,6 +24,7 @@ macro_rules! page {
     };
 }
 
+page!(acl_rules, "acl-rules.md");
 page!(acls, "acls.md");
 page!(barriers, "barriers.md");
 page!(caches, "caches.md");

@@ -8,12 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures::future::{join, try_join};
+use futures::future::try_join;
 use futures::{StreamExt, TryStreamExt};
 use tracing::warn;
 use zk_client::__private::{PIPELINE_DEPTH, pipeline};
 use zk_client::ops::{Create, Delete};
 use zk_client::{ErrorKind, Handle, Txn, Zxid};
+use zk_proto::inheritance::AclRole;
 
 use super::document::{JobDocument, JobUpdate, is_job_node};
 use super::record::id_of_timed_job;
@@ -336,17 +337,13 @@ impl JobStore {
         failures_min: u32,
     ) -> Result<Option<JobChange>> {
         let path = self.job_path(directory, name);
-        let (node, acl) = join(zk.get(&path).optional(), zk.read_complete_acl(&path)).await;
-        let Some(node) = node?.filter(is_job_node) else {
+        let Some(node) = zk.get(&path).optional().await?.filter(is_job_node) else {
             return Ok(None);
         };
         let failures = JobDocument::parse(&node.data).map_or(0, |document| document.attempts);
         if failures < failures_min {
             return Ok(None);
         }
-        // The server may hide the password hashes in the ACL. A copy without those entries could
-        // lock out the workers, so this call fails instead.
-        let acl = acl?;
 
         let id = id_of_timed_job(name, Some(&node.data));
         let mut update = JobUpdate::new(id);
@@ -354,11 +351,13 @@ impl JobStore {
             update.attempts = Some(0);
         }
         let data = update.apply_to(&node.data)?;
+        let bytes = data.len();
+        let create = self.create_job(JobTarget::Ready, id, data);
         Ok(Some(JobChange {
             name: name.to_owned(),
-            bytes: data.len(),
+            bytes,
+            create: Some(create.acl_like(&path, AclRole::Replacement)),
             delete: zk.delete(path).version(node.stat.version),
-            create: Some(self.create_job(JobTarget::Ready, id, data).acl(acl)),
         }))
     }
 

@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::try_join;
 use rand::RngExt;
 use tracing::{error, warn};
 use zk_client::__private::StatCondition;
-use zk_client::ops::TxnOp;
+use zk_client::ops::{Create, TxnOp};
 use zk_client::{CodecError, ErrorKind, Handle, Outcome, Stat, Txn, TxnResult};
+use zk_proto::inheritance::AclRole;
 
 use super::JobId;
 use super::document::{JobDocument, JobFailure, JobUpdate, NO_JOB};
@@ -156,10 +156,9 @@ impl ClaimedJob {
         } else {
             JobTarget::Delayed(read_clock(&zk).await? + delay.min(DURATION_MAX))
         };
-        let acl = zk.read_acl_for_move(&self.path()).await?;
         let data = JobUpdate::new(self.id).apply_to(self.data())?;
         let create = self.store.create_job(target, self.id, data);
-        self.remove_with(create.acl(acl).into()).await
+        self.remove_with(create).await
     }
 
     /// Records an attempt of this worker that has failed.
@@ -214,8 +213,7 @@ impl ClaimedJob {
     ) -> Result<HandlerResult> {
         let zk = self.session();
         let path = self.path();
-        let read_acl = async { Ok(zk.read_acl_for_move(&path).await?) };
-        let (now, acl) = try_join(read_clock(&zk), read_acl).await?;
+        let now = read_clock(&zk).await?;
 
         let delay = self.choose_delay(failures, error.advice);
         let target = delay.map_or(JobTarget::Dead(now), |delay| {
@@ -229,7 +227,7 @@ impl ClaimedJob {
             let create = self
                 .store
                 .create_job(target, id, update.apply_to(self.data())?);
-            self.remove_with(create.acl(acl.clone()).into()).await
+            self.remove_with(create).await
         };
         match move_job(Some(Some(JobFailure::new(error.message(), host, now)))).await {
             // A full tree still has room for a move that hardly lengthens the job.
@@ -268,8 +266,9 @@ impl ClaimedJob {
     }
 
     /// Deletes the job and its claim, and applies `op` in the same transaction.
-    async fn remove_with(&self, op: TxnOp) -> Result<()> {
-        Self::remove_all_with(&[self], Some(op), None)
+    async fn remove_with(&self, successor: Create) -> Result<()> {
+        let successor = successor.acl_like(&self.path(), AclRole::Move);
+        Self::remove_all_with(&[self], Some(successor.into()), None)
             .await
             .map(drop)
     }

@@ -148,7 +148,7 @@ use worker::SpanHook;
 /// # ACLs and quotas
 /// A worker needs READ, WRITE, CREATE and DELETE on `path`, and READ and WRITE on the jobs. The
 /// directories get a copy of the ACL of `path`, and so does a job, unless its producer has
-/// [chosen an ACL](crate#acls-of-new-znodes). Once the directories exist, a producer needs only
+/// [chosen an ACL](crate::guide::acl_rules). Once the directories exist, a producer needs only
 /// CREATE on `ready` and `delayed`. Without a chosen ACL, or with
 /// [`max_jobs`](JobQueueOptions::max_jobs), it also needs READ on them. An operator needs the
 /// rights of a worker, but only DELETE and READ on a directory to delete its jobs. For ready jobs,

@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
-use futures::future::{join, join_all};
 use rand::RngExt;
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::field::display;
 use tracing::warn;
-use zk_client::{Acl, ErrorKind, Handle, Node, Outcome};
+use zk_client::{ErrorKind, Handle, Node, Outcome};
+use zk_proto::inheritance::AclRole;
 
 use super::document::{JobUpdate, NO_JOB, is_job_node};
 use super::record::{id_of_timed_job, parse_id_in_name};
@@ -97,7 +97,6 @@ struct JobMover<'a> {
 struct DueJob {
     name: String,
     node: Node,
-    acl: Vec<Acl>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -216,13 +215,11 @@ impl JobMover<'_> {
     async fn read_jobs(&mut self, names: Vec<String>) -> Result<Vec<DueJob>> {
         let to_path = |name: &String| self.store.job_path(JobDirectory::Delayed, name);
         let paths = Vec::from_iter(names.iter().map(to_path));
-        let acls = join_all(paths.iter().map(|path| self.zk.read_acl_for_move(path)));
-        let (nodes, acls) = join(self.zk.get_all(&paths), acls).await;
+        let nodes = self.zk.get_all(&paths).await;
         let mut jobs = Vec::new();
-        for ((name, node), acl) in names.into_iter().zip(nodes).zip(acls) {
-            let read = node.and_then(|(node, _)| Ok((node, acl?)));
+        for (name, read) in names.into_iter().zip(nodes) {
             match read {
-                Ok((node, acl)) if is_job_node(&node) => jobs.push(DueJob { name, node, acl }),
+                Ok((node, _)) if is_job_node(&node) => jobs.push(DueJob { name, node }),
                 Ok(_) => {
                     warn!(
                         path = self.store.job_path(JobDirectory::Delayed, &name),
@@ -267,14 +264,14 @@ impl JobMover<'_> {
         let store = self.store;
         let zk = &self.zk;
         let mut txn = zk.txn();
-        for DueJob { name, node, acl } in jobs {
-            let delete = zk.delete(store.job_path(JobDirectory::Delayed, name));
+        for DueJob { name, node } in jobs {
+            let path = store.job_path(JobDirectory::Delayed, name);
             let id = id_of_timed_job(name, Some(&node.data));
             let data = JobUpdate::new(id).apply_to(&node.data)?;
             let create = store.create_job(JobTarget::Ready, id, data);
             txn = txn
-                .op(delete.version(node.stat.version))
-                .op(create.acl(acl.clone()));
+                .op(zk.delete(&path).version(node.stat.version))
+                .op(create.acl_like(&path, AclRole::Move));
         }
         let Err(error) = txn.await else {
             self.is_standing_by = false;

@@ -11,11 +11,11 @@
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
-use futures::future::{try_join, try_join_all};
+use futures::future::try_join_all;
 use tokio::time::sleep;
 use tracing::{info, warn};
-use zk_client::__private::has_hidden_hash;
-use zk_client::{Acl, Children, ErrorKind, Handle, Node, Stat, Txn};
+use zk_client::{Children, ErrorKind, Handle, Node, Stat, Txn};
+use zk_proto::inheritance::AclRole;
 
 use super::document::{JobUpdate, is_job_node};
 use super::record::id_of_job;
@@ -84,13 +84,6 @@ async fn try_renew(store: &JobStore, zk: &Handle, path: &str) -> Result<()> {
             "a directory without data, which a worker can renew",
         ));
     }
-    let Some(acl) = copy_whole_acl(zk, path).await? else {
-        warn!(
-            path,
-            creates, "{RUNNING_OUT}; give a worker the permission ADMIN on it"
-        );
-        return Ok(());
-    };
     let Some(jobs) = read_few_jobs(store, zk, &directory.stat).await? else {
         return Ok(());
     };
@@ -100,7 +93,7 @@ async fn try_renew(store: &JobStore, zk: &Handle, path: &str) -> Result<()> {
         txn = txn.op(zk.delete(&job.path).version(job.node.stat.version));
     }
     txn = txn.op(zk.delete(path).version(directory.stat.version));
-    txn = txn.op(zk.create(path, "").acl(acl));
+    txn = txn.op(zk.create(path, "").acl_like(path, AclRole::Replacement));
     for job in jobs {
         txn = job.add_create(txn, store)?;
     }
@@ -127,17 +120,6 @@ const fn count_creates(stat: &Stat) -> u32 {
         .wrapping_add(stat.num_children)
         .cast_unsigned()
         / 2
-}
-
-/// Returns `None` if a copy would lock out a user whose hash the server hides.
-async fn copy_whole_acl(zk: &Handle, path: &str) -> Result<Option<Vec<Acl>>> {
-    let (acl, _) = zk.get_acl(path).await?;
-    let hidden_count = acl.iter().filter(|entry| has_hidden_hash(entry)).count();
-    if hidden_count == 0 {
-        return Ok(Some(acl));
-    }
-    let copy = zk.read_acl_for_move(path).await?;
-    Ok((copy.len() == acl.len()).then_some(copy))
 }
 
 /// Reads the children of `ready` in their order. Returns `None` if one transaction cannot hold
@@ -182,14 +164,12 @@ struct ReadyJob {
     name: String,
     path: String,
     node: Node,
-    acl: Vec<Acl>,
 }
 
 impl ReadyJob {
     async fn read(store: &JobStore, zk: &Handle, name: &str) -> Result<Self> {
         let path = store.job_path(JobDirectory::Ready, name);
-        let (node, acl) =
-            try_join(zk.get(&path).into_future(), zk.read_acl_for_move(&path)).await?;
+        let node = zk.get(&path).await?;
         if !JobDirectory::Ready.is_job_name(name) || !is_job_node(&node) {
             return Err(foreign_znode_error(
                 &path,
@@ -200,25 +180,21 @@ impl ReadyJob {
             name: name.to_owned(),
             path,
             node,
-            acl,
         })
     }
 
     /// A job that has begun keeps its name and the version 1, so that its worker can record the
     /// result. The other jobs get new numbers, so that they stay ahead of later ones.
     fn add_create(self, txn: Txn, store: &JobStore) -> Result<Txn> {
-        let Self {
-            name,
-            path,
-            node,
-            acl,
-        } = self;
+        let Self { name, path, node } = self;
         let id = id_of_job(&name, Some(&node));
         let data = JobUpdate::new(id).apply_to(&node.data)?;
         if node.stat.version == 0 {
-            return Ok(txn.op(store.create_job(JobTarget::Ready, id, data).acl(acl)));
+            let create = store.create_job(JobTarget::Ready, id, data);
+            return Ok(txn.op(create.acl_like(&path, AclRole::Move)));
         }
-        Ok(txn.op(store.zk.create(&path, "").acl(acl)).set(path, data))
+        let create = store.zk.create(&path, "").acl_like(&path, AclRole::Move);
+        Ok(txn.op(create).set(path, data))
     }
 }
 

@@ -12,9 +12,9 @@ use futures::future::try_join_all;
 use rand::RngExt;
 use serde::Serialize;
 use tokio::sync::Notify;
-use zk_client::__private::{AclRule, LeafKind};
 use zk_client::ops::Create;
 use zk_client::{CodecError, ErrorKind, Handle, Txn};
+use zk_proto::inheritance::AclRole;
 
 use super::document::{JobMeta, encode_new_job};
 use super::{JobId, JobQueueOptions};
@@ -60,7 +60,7 @@ pub(super) enum JobTarget {
 
 impl JobStore {
     pub(super) fn new(zk: &Handle, path: String, options: JobQueueOptions) -> Self {
-        let zk = zk.for_recipe(&path, AclRule::Jobs);
+        let zk = zk.for_recipe(&path, AclRole::JobDirectory);
         let zk = zk.with_markers_down_to(&path);
         let path_of = |directory: JobDirectory| child_path(&path, directory.name());
         let mut ready_options = QueueOptions::default()
@@ -131,7 +131,7 @@ impl JobStore {
     ) -> Vec<Vec<J>> {
         // The names, the encoding and a usual ACL of two operations.
         const OVERHEAD_BYTES: usize = 512;
-        let overhead_bytes = OVERHEAD_BYTES + 2 * (self.zk.root().len() + self.path.len());
+        let overhead_bytes = OVERHEAD_BYTES + 3 * (self.zk.root().len() + self.path.len());
         let mut batches: Vec<Vec<J>> = Vec::new();
         let mut batch_bytes = 0;
         for job in jobs {
@@ -185,9 +185,7 @@ impl JobStore {
 
     pub(super) async fn put_all(&self, target: JobTarget, jobs: Vec<NewJob>) -> Result<Vec<JobId>> {
         self.check()?;
-        let (txn, ids) = self
-            .add_creates(self.zk.retrying().txn(), target, jobs)
-            .await?;
+        let (txn, ids) = self.add_creates(self.zk.retrying().txn(), target, jobs);
         let items = NewItems {
             count: ids.len(),
             are_delayed_jobs: matches!(target, JobTarget::Delayed(_)),
@@ -208,27 +206,14 @@ impl JobStore {
         self.ready
             .commit_when_items_fit(zk.txn(), NewItems::ready(jobs.len()))
             .await?;
-        self.add_creates(txn, JobTarget::Ready, jobs).await
+        Ok(self.add_creates(txn, JobTarget::Ready, jobs))
     }
 
-    async fn add_creates(
-        &self,
-        txn: Txn,
-        target: JobTarget,
-        jobs: Vec<NewJob>,
-    ) -> Result<(Txn, Vec<JobId>)> {
-        let directory = self.path_of(match target {
-            JobTarget::Ready => JobDirectory::Ready,
-            JobTarget::Delayed(_) => JobDirectory::Delayed,
-            JobTarget::Dead(_) => JobDirectory::Dead,
-        });
-        let zk = self.zk.retrying();
-        let acl = zk.read_leaf_acl(&directory, LeafKind::Job).await?;
+    fn add_creates(&self, txn: Txn, target: JobTarget, jobs: Vec<NewJob>) -> (Txn, Vec<JobId>) {
         let ids = jobs.iter().map(|job| job.id).collect();
-        let creates = jobs
-            .into_iter()
-            .map(|job| self.create_job(target, job.id, job.document).acl(&*acl));
-        Ok((creates.fold(txn, Txn::op), ids))
+        let create = |job: NewJob| self.create_job(target, job.id, job.document);
+        let creates = jobs.into_iter().map(|job| create(job).role(AclRole::Job));
+        (creates.fold(txn, Txn::op), ids)
     }
 
     /// Reads the ensemble's clock, or that of this host if the ACLs allow this client no marker.

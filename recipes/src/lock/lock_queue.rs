@@ -23,16 +23,16 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::join;
 use futures::stream::SelectAll;
 use tracing::{Instrument, Span, debug_span, warn};
-use zk_client::__private::{LeafKind, PageNames};
+use zk_client::__private::PageNames;
 use zk_client::ops::{Create, CreateOwned, Pending};
-use zk_client::{Acl, ErrorKind, Handle, Lease, Node, OwnedNode, SessionRef, Txn, Zxid};
+use zk_client::{ErrorKind, Handle, Lease, Node, OwnedNode, SessionRef, Txn, Zxid};
+use zk_proto::inheritance::AclRole;
 use zk_proto::path::{parent_of, split};
 
 use crate::error::{Error, Result};
@@ -270,31 +270,14 @@ impl LockQueue {
         in_session(&self.zk, |session| self.enqueue_in(session, name)).await
     }
 
-    /// A contender without data reveals nothing. So it begins with a guess of its ACL, and checks
-    /// the guess in the round trip of the create. It takes part only with the right ACL.
     async fn enqueue_in(&self, session: SessionRef, name: &str) -> Result<LockWaiter<'_>> {
-        let mut acl = match session.guess_leaf_acl(&self.directory, LeafKind::Member) {
-            Some(guess) if self.options.data.is_empty() => guess,
-            _ => self.read_contender_acl(&session).await?,
-        };
-        loop {
-            let created = self
-                .prepare_create(&session, name, &acl)
-                .sequential()
-                .owned()
-                .into_future();
-            let may_prefetch = session.requests_in_flight() < PREFETCH_IN_FLIGHT_MAX;
-            let children = may_prefetch.then(|| self.list_predecessors(&session, name));
-            let right_acl = self.read_contender_acl(&session).await?;
-            let node = created.await?;
-            if acl == right_acl {
-                let mut waiter = LockWaiter::new(self, node);
-                waiter.prefetched_children = children;
-                return Ok(waiter);
-            }
-            delete_owned_node(node).await?;
-            acl = right_acl;
-        }
+        let create = self.prepare_create(&session, name).sequential();
+        let created = create.read_acl_first().await?.owned().into_future();
+        let may_prefetch = session.requests_in_flight() < PREFETCH_IN_FLIGHT_MAX;
+        let children = may_prefetch.then(|| self.list_predecessors(&session, name));
+        let mut waiter = LockWaiter::new(self, created.await?);
+        waiter.prefetched_children = children;
+        Ok(waiter)
     }
 
     /// Lists a contender and those before it. Before the reply to the create, the full name is
@@ -320,21 +303,10 @@ impl LockQueue {
     }
 
     /// Prepares an ephemeral znode in the directory.
-    pub(crate) fn prepare_create(&self, zk: &Handle, name: &str, acl: &[Acl]) -> Create {
+    pub(crate) fn prepare_create(&self, zk: &Handle, name: &str) -> Create {
         let path = child_path(&self.directory, name);
         let create = zk.create(path, self.options.data.clone()).ephemeral();
-        let create = self.parents.apply(create);
-        // The usual case needs no copy.
-        if acl == zk.acl() {
-            create
-        } else {
-            create.acl(acl)
-        }
-    }
-
-    /// Returns the ACL for a new znode in the directory.
-    pub(crate) async fn read_contender_acl(&self, zk: &Handle) -> Result<Arc<[Acl]>> {
-        Ok(zk.read_leaf_acl(&self.directory, LeafKind::Member).await?)
+        self.parents.apply(create.role(AclRole::Member))
     }
 
     /// Creates a second znode with another kind at the same position in the queue. Returns `None`
@@ -353,8 +325,7 @@ impl LockQueue {
         let name = format!("{}{seq:010}", self.options.effective_layout().label(kind));
         let session = held.session();
         let zk = session.until_answered();
-        let acl = self.read_contender_acl(&zk).await?;
-        let create = self.prepare_create(&zk, &name, &acl).protected().owned();
+        let create = self.prepare_create(&zk, &name).protected().owned();
         let node = create_if_held(&zk, held.term().fence(zk.txn()), create).await?;
         let node = node.ok_or_else(|| held.term().rejected_write_loss())?;
 

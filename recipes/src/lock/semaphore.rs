@@ -18,10 +18,10 @@
 
 use std::time::Duration;
 
-use futures::future::{join, select_all, try_join, try_join_all};
+use futures::future::{join, select_all, try_join_all};
 use tracing::Instrument;
-use zk_client::__private::AclRule;
 use zk_client::{AsHandle, Handle, OwnedNode};
+use zk_proto::inheritance::AclRole;
 
 use crate::error::Result;
 use crate::guard::guard;
@@ -115,7 +115,7 @@ impl Semaphore {
     ) -> Self {
         let zk = zk.as_handle();
         let path = path.into();
-        let zk = &zk.for_recipe(&path, AclRule::Directory);
+        let zk = &zk.for_recipe(&path, AclRole::Directory);
         let SemaphoreDirectories { queue, leases } =
             SemaphoreDirectories::new(&path, options.effective_layout());
         let leases = LockQueue::new(zk, leases, options.clone()).at_depth(1);
@@ -360,10 +360,9 @@ impl Semaphore {
         // The session must still be valid when the term of the permits begins.
         let _lease = contender.session().lease();
 
-        let acl = self.leases.read_contender_acl(&zk).await?;
         let create = || {
             self.leases
-                .prepare_create(&zk, &self.counter.label, &acl)
+                .prepare_create(&zk, &self.counter.label)
                 .sequential()
                 .owned()
         };
@@ -410,13 +409,10 @@ impl Semaphore {
         }
     }
 
-    /// Each decision to take permits begins here. So the same round trip also brings the ACL for
-    /// the permits into the client's cache.
     async fn estimate_free_permits(&self, zk: &Handle) -> Result<FreePermits> {
-        let answered = zk.until_answered();
-        let estimate = self.counter.estimate_free_permits(&answered);
-        let (estimate, _acl) = try_join(estimate, self.leases.read_contender_acl(zk)).await?;
-        Ok(estimate)
+        self.counter
+            .estimate_free_permits(&zk.until_answered())
+            .await
     }
 }
 

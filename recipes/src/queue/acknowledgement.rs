@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use zk_client::{ErrorKind, Outcome};
+use zk_proto::inheritance::AclRole;
 
 use super::claim::Claim;
 use super::item_node::{CommitEnd, ExpectedNode, commit_if_present, item_txn};
@@ -62,8 +63,8 @@ async fn remove_claimed_items(
             (None, _) => txn.op(nodes.session().delete(&path)),
             (Some(rest), RestWrite::Overwrite) => txn.op(nodes.session().set(&path, rest)),
             (Some(rest), RestWrite::Recreate) => {
-                let acl = nodes.session().read_acl_for_move(&path).await?;
-                let create = nodes.session().create(&path, rest).acl(acl);
+                let create = nodes.session().create(&path, rest);
+                let create = create.acl_like(&path, AclRole::Move);
                 txn.op(nodes.session().delete(&path)).op(create)
             }
         };

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use futures::future::{join, join_all};
-use zk_client::__private::LeafKind;
-use zk_client::{Acl, ErrorKind, Node, OwnedNode, Parents, SessionRef};
+use zk_client::{ErrorKind, Node, OwnedNode, Parents, SessionRef};
+use zk_proto::inheritance::AclRole;
 
 use super::consumer::{FetchedItems, ItemChoice, ItemSource};
 use super::state::QueueState;
@@ -71,9 +71,7 @@ impl<I: Send + 'static> ItemSource for ClaimSource<I> {
     async fn fetch(&self, choice: ItemChoice) -> Result<FetchedItems<Self::Item>> {
         let zk = self.queue.claims_handle();
         let zk = zk.until_answered();
-        let directory = self.queue.items_path();
         let attempt = ClaimAttempt {
-            acl: zk.read_leaf_acl(&directory, LeafKind::Claim).await?,
             queue: Arc::clone(&self.queue),
             session: zk.live_session().await?,
             needs_marker: self.needs_marker,
@@ -96,8 +94,6 @@ impl<I: Send + 'static> ItemSource for ClaimSource<I> {
 struct ClaimAttempt {
     queue: Arc<QueueState>,
     session: SessionRef,
-    /// The ACL of the claims.
-    acl: Arc<[Acl]>,
     needs_marker: bool,
     last_taken: Arc<AtomicUsize>,
 }
@@ -162,7 +158,7 @@ impl ClaimAttempt {
         const SEQUENCE_BYTES_MAX: usize = 11;
         let Self { queue, session, .. } = self;
         let count = count.min(queue.batch_items_max(prefix.len() + SEQUENCE_BYTES_MAX));
-        let take = session.take(queue.items_path(), prefix).acl(&*self.acl);
+        let take = session.take(queue.items_path(), prefix);
         let take = take.max_count(u32::try_from(count).unwrap_or(u32::MAX));
         match take.claim_in_one_request(&queue.claims_path()).await {
             // The claims have ended with their session.
@@ -184,7 +180,7 @@ impl ClaimAttempt {
                 return Ok(claim);
             }
             let create = session.create(child_path(&queue.claims_path(), name), "");
-            let create = create.acl(&*self.acl).ephemeral();
+            let create = create.role(AclRole::Member).ephemeral();
             create.parents(Parents::Persistent).owned().await
         };
         if self.needs_marker {

@@ -16,7 +16,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::{join, join_all, ready};
 use futures::{StreamExt, TryStreamExt, stream};
-use zk_client::__private::LeafKind;
 use zk_client::{Acl, ErrorKind, Handle, Node, Outcome};
 
 use super::consumer::{FetchedItems, ItemChoice, ItemSource, consume};
@@ -188,7 +187,7 @@ impl QueueState {
         decode: &ItemDecoder<T>,
     ) -> Result<Option<(ItemNode<T>, Vec<Acl>)>> {
         let path = self.item_path(name);
-        let (node, acl) = join(zk.get(&path).into_future(), zk.read_acl_for_move(&path)).await;
+        let (node, acl) = join(zk.get(&path).into_future(), zk.read_acl_for_put_back(&path)).await;
         let item_node = self.decode_item_node(name.to_owned(), node?, decode);
         Ok(item_node.zip(Some(acl?)))
     }
@@ -202,22 +201,16 @@ impl QueueState {
     ) -> Result<Vec<RemovedNode<T>>> {
         let zk = self.zk.until_answered();
         let directory = self.items_path();
-        let acl = match zk.read_leaf_acl(&directory, LeafKind::Item).await {
-            // The consumer does not need that ACL. Without it, the server may refuse to choose.
-            Err(error) if error.kind() == ErrorKind::NoAuth => zk.acl().into(),
-            acl => acl?,
-        };
         let take = zk
             .take(directory, prefix)
-            .acl(&*acl)
             .skip_claimed(self.claims_path())
             .max_count(u32::try_from(count).unwrap_or(u32::MAX));
-        let taken = take.in_one_request().await?;
+        let (taken, acl) = take.in_one_request().await?.unwrap_or_default();
 
         let mut removed = Vec::new();
-        for (name, node) in taken.unwrap_or_default() {
+        for (name, node) in taken {
             // The server removes only items that have the same readers as this ACL.
-            let acl = acl.to_vec();
+            let acl = acl.clone();
             match self.decode_item_node(name.clone(), node.clone(), &decode) {
                 Some(item_node) => removed.push(RemovedNode::new(&self, item_node, acl)),
                 // Servers before release 0.3.0 choose by the name alone.

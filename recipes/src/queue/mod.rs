@@ -21,6 +21,7 @@ mod admission;
 mod claim;
 mod claim_check;
 mod claim_delay;
+mod claim_protection;
 pub(crate) mod claim_source;
 pub(crate) mod consumer;
 mod delivery;

@@ -254,8 +254,9 @@ queue! {
     ///
     /// # Quotas
     /// `items` and `ack` need no space, so they work with a full quota. But if the quota also
-    /// refuses the client's [marker](crate#markers), a lost reply becomes an error with an [unknown
-    /// outcome](zk_client::Outcome::Unknown). For `items`, that error means that an item may be
+    /// refuses the client's [marker](crate::guide::acl_rules#markers), a lost reply becomes an
+    /// error with an [unknown outcome](zk_client::Outcome::Unknown).
+    /// For `items`, that error means that an item may be
     /// lost.
     ///
     /// A claim is an empty znode beside the queue. So `deliveries` works with a full quota on
@@ -361,7 +362,8 @@ queue! {
     ///
     /// An item is due when both the consumer's clock and the ensemble's have reached its time.
     /// While items are due, a consumer reads the ensemble's clock every 30 s, which is a write to a
-    /// [marker](crate#markers). If the ACLs or a full quota refuse that, its own clock decides.
+    /// [marker](crate::guide::acl_rules#markers). If the ACLs or a full quota refuse that,
+    /// its own clock decides.
     ///
     /// ```
     /// # use {std::time::Duration, zk_recipes::*};

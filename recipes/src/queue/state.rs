@@ -5,8 +5,8 @@ use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use tracing::debug;
-use zk_client::__private::AclRule;
 use zk_client::{ErrorKind, Handle, Node, Outcome, Parents, Stat};
+use zk_proto::inheritance::AclRole;
 use zk_proto::path::parent_of;
 
 use super::QueueOptions;
@@ -57,8 +57,8 @@ impl QueueState {
             None => OnceLock::new(),
         };
         Self {
-            zk: zk.for_recipe(&path, AclRule::Directory),
-            claims_zk: zk.for_recipe(&path, AclRule::Claims),
+            zk: zk.for_recipe(&path, AclRole::ItemDirectory),
+            claims_zk: zk.for_recipe(&path, AclRole::ClaimDirectory),
             path,
             options,
             claims_path,
@@ -121,6 +121,7 @@ impl QueueState {
         loop {
             let queue = zk.get(&self.path).optional().await?;
             if let Some(directory) = self.find_claims(zk).await? {
+                self.protect_claims(zk, &directory).await?;
                 return Ok(Attempt::Done(directory));
             }
             let Some(queue) = queue else {
@@ -159,8 +160,7 @@ impl QueueState {
     /// if the znode of the queue has changed.
     async fn create_claims(&self, zk: &Handle, queue: Node) -> zk_client::Result<()> {
         let path = &self.path;
-        let zk = zk.for_recipe(path, AclRule::Claims);
-        let zk = zk.with_derived_acl().await?;
+        let zk = zk.for_recipe(path, AclRole::ClaimDirectory);
         if path != "/" {
             let txn = zk.txn().check(path, Some(queue.stat.version));
             match txn.create(outer_claims_path(path), "").await {
@@ -183,7 +183,7 @@ impl QueueState {
     /// The line only saves work: a client outside the line watches the items itself.
     pub(super) async fn wait_in_producer_line(&self, wait_max: Duration) -> Option<HeldNodes> {
         let zk = self.zk.until_answered();
-        let zk = zk.for_recipe(&self.path, AclRule::Claims);
+        let zk = zk.for_recipe(&self.path, AclRole::ClaimDirectory);
         let wait = async {
             let name = format!("full{}", self.path.replace('/', "|"));
             let path = child_path(self.locate_line_parent(&zk).await?, &name);
@@ -292,7 +292,7 @@ fn child_count(stat: Option<Stat>) -> usize {
     stat.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0))
 }
 
-fn outer_claims_path(queue_path: &str) -> String {
+pub(super) fn outer_claims_path(queue_path: &str) -> String {
     format!("{queue_path}{CLAIMS_SUFFIX}")
 }
 

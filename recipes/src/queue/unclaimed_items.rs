@@ -294,6 +294,7 @@ impl UnclaimedItems {
             biased;
             () = sleep_until(check_at.unwrap_or_else(now)), if check_at.is_some() => {
                 let (zk, directory) = (self.queue.zk.until_answered(), self.queue.claims_path());
+                Box::pin(self.queue.protect_claims(&zk, &directory)).await?;
                 Box::pin(self.claim_check.run(&zk, &directory, &self.claims.names)).await?;
             }
             changed = self.items.wait_for_event() => changed?,
@@ -302,6 +303,8 @@ impl UnclaimedItems {
                 // A changed ACL may have hidden the events.
                 self.items.is_outdated = true;
                 self.claims.is_outdated = true;
+                let (zk, directory) = (self.queue.zk.until_answered(), self.queue.claims_path());
+                Box::pin(self.queue.protect_claims(&zk, &directory)).await?;
             }
         }
         Ok(())

@@ -11,7 +11,7 @@ pub(crate) async fn create_once(zk: &Handle, path: &str) -> Result<bool> {
     if is_present(zk, path).await? {
         return Ok(true);
     }
-    let create = zk.with_derived_acl().await?.txn().create(path, "");
+    let create = zk.txn().create(path, "");
     match create.commit_once_without_results().await {
         Ok(()) => Ok(true),
         // The transaction has no key any more. If the znode is missing, either the request was

@@ -28,8 +28,9 @@ use serde_json::json;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
-use zk_client::__private::{AclRule, pipeline};
+use zk_client::__private::pipeline;
 use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, SessionId, SessionRef};
+use zk_proto::inheritance::AclRole;
 
 use crate::error::{Error, LossReason, Result, is_write_conflict};
 use crate::guard::Guard;
@@ -166,7 +167,7 @@ impl TimeLease {
     ) -> Self {
         let path = path.into();
         Self {
-            zk: zk.as_handle().for_recipe(&path, AclRule::Directory),
+            zk: zk.as_handle().for_recipe(&path, AclRole::Directory),
             path,
             id: id.into(),
             duration,
@@ -417,7 +418,7 @@ impl TimeLease {
 
         let mut txn = match &old {
             Some(old) => zk.txn().op(zk.set(path, &*json).version(old.stat.version)),
-            None => zk.with_derived_acl().await?.txn().create(path, &*json),
+            None => zk.txn().create(path, &*json),
         };
         if let Some(lock) = lock {
             txn = lock.fence(txn);

@@ -22,8 +22,8 @@ use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Span, info_span, warn};
-use zk_client::__private::AclRule;
 use zk_client::{AsHandle, Handle};
+use zk_proto::inheritance::AclRole;
 
 use super::assignment::{assign_evenly, assign_round_robin};
 use super::declines::DeclineSender;
@@ -174,7 +174,7 @@ impl Partitioner {
     ) -> Self {
         let path = path.into();
         Self {
-            zk: zk.as_handle().for_recipe(&path, AclRule::Directory),
+            zk: zk.as_handle().for_recipe(&path, AclRole::Directory),
             path,
             items: Arc::new(items.into_iter().map(I::into).collect()),
             options,

@@ -14,8 +14,9 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use zk_client::__private::{AclRule, decode_json};
+use zk_client::__private::decode_json;
 use zk_client::{AsHandle, CodecError, ErrorKind, Handle, Node, Txn, TxnResult};
+use zk_proto::inheritance::AclRole;
 
 use super::guard_stream::{guard_stream, stream_guards};
 use super::member_handlers::run_handlers;
@@ -134,7 +135,7 @@ impl TaskPool {
                 .lock
                 .apply_acl(zk.as_handle())
                 .retrying()
-                .for_recipe(&path, AclRule::Records),
+                .for_recipe(&path, AclRole::Record),
             path,
             options,
         }
@@ -231,10 +232,7 @@ impl TaskPool {
 
             let txn = match old {
                 Some(old) => zk.txn().op(zk.set(&path, json).version(old.stat.version)),
-                None => {
-                    let derived = zk.with_derived_acl().await?;
-                    zk.txn().op(derived.create(&path, json))
-                }
+                None => zk.txn().create(&path, json),
             };
             let written = txn.check(&directory, removals).commit_once().await;
             if is_applied(written)? {

@@ -179,7 +179,6 @@ impl RunningTask {
         }
 
         zk.ensure(parent_of(&paths.progress)).await?;
-        let zk = zk.with_derived_acl().await?;
         let txn = term.fence(zk.txn()).check(&paths.task, None);
         match txn.create(&paths.progress, "").await {
             // The task may have been replaced before the write, so read both znodes again.

@@ -24,7 +24,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join, try_join3};
+use futures::future::{join, try_join};
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt};
 use rand::RngExt;
 use serde::{Deserialize, Serialize};
@@ -34,8 +34,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::warn;
-use zk_client::__private::{AclRule, pipeline};
+use zk_client::__private::pipeline;
 use zk_client::{AsHandle, Bytes, CodecError, ErrorKind, Handle, IntoData, Node};
+use zk_proto::inheritance::AclRole;
 
 use super::guard_stream::{GuardSender, Member, WorkReport, guard_stream, stream_guards};
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Change, Snapshot, ZnodeCache};
@@ -202,10 +203,7 @@ impl TwoPhaseCommit {
         let timeout = options.timeout.min(DURATION_MAX);
         let path = path.into();
         Self {
-            zk: zk
-                .as_handle()
-                .retrying()
-                .for_recipe(&path, AclRule::Records),
+            zk: zk.as_handle().retrying().for_recipe(&path, AclRole::Record),
             path,
             options: options.timeout(timeout),
         }
@@ -315,8 +313,7 @@ impl TwoPhaseCommit {
         let path = self.proposal_path(id);
         let json = serde_json::to_vec(record).map_err(CodecError::new)?;
         let inboxes = Vec::from_iter(record.sites.iter().map(|site| self.prepare_inbox(site)));
-        let (zk, has_room, ()) = try_join3(
-            self.zk.with_derived_acl().err_into(),
+        let (has_room, ()) = try_join(
             pipeline(inboxes).try_all(ready),
             self.zk
                 .ensure(child_path(&self.path, COMMIT_PROPOSALS))
@@ -327,7 +324,8 @@ impl TwoPhaseCommit {
             return Ok(false);
         }
 
-        let mut txn = zk.txn().op(zk.create(&path, json).container());
+        let proposal = self.zk.create(&path, json).container();
+        let mut txn = self.zk.txn().op(proposal);
         for site in &record.sites {
             txn = txn.create(child_path(&path, site), "");
             txn = txn.create(child_path(&self.inbox_path(site), id), "");

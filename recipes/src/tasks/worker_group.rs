@@ -10,6 +10,7 @@ use rand::RngExt;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 use zk_client::{Handle, RetryPolicy};
+use zk_proto::inheritance::AclRole;
 
 use super::declines::{DeclineSender, Declines, WAITING_DECLINES_MAX, publish_declines};
 use super::member_record::{ItemsDigest, MemberRecord};
@@ -58,7 +59,7 @@ impl WorkerGroup {
             path: child_path(&directory, &name),
             parents: lock.parent_rule(2),
             backoff: RetryPolicy::default(),
-            is_member: true,
+            role: AclRole::Member,
             on_conflict: ConflictPolicy::Replace,
         };
         let record = MemberRecord {

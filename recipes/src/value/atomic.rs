@@ -11,6 +11,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use zk_client::__private::ValueNode;
 use zk_client::{AsHandle, BigEndian, Codec, CodecError, ErrorKind, Handle, Json, Node};
+use zk_proto::inheritance::AclRole;
 
 use crate::error::Result;
 use crate::support::arguments::invalid_argument;
@@ -137,7 +138,7 @@ impl<T, C: Codec<T>> AtomicValue<T, C> {
         let zk = zk.retrying();
         let path = path.into();
         Self {
-            value_node: ValueNode::new(&zk, &path),
+            value_node: ValueNode::new(&zk.with_acl_source(&path, AclRole::Revision), &path),
             zk,
             path,
             codec,

@@ -11,8 +11,8 @@ use std::slice;
 use std::time::Duration;
 
 use rand::seq::IteratorRandom;
-use zk_client::__private::LeafKind;
 use zk_client::{AsHandle, ErrorKind, Handle, SessionRef};
+use zk_proto::inheritance::AclRole;
 
 use crate::error::Result;
 use crate::guard::guard;
@@ -115,9 +115,8 @@ impl WorkerIds {
     /// Tries free numbers until the client gets one. Returns `None` if all are taken.
     async fn claim_free_id(&self, session: &SessionRef) -> Result<Option<WorkerId>> {
         while let Some(id) = self.choose_free_id(session).await? {
-            let acl = session.read_leaf_acl(&self.path, LeafKind::Member).await?;
             let create = session.create(child_path(&self.path, &id.to_string()), "");
-            let create = ParentRule::OWN_CONTAINER.apply(create.ephemeral().acl(&*acl));
+            let create = ParentRule::OWN_CONTAINER.apply(create.ephemeral().role(AclRole::Member));
             let node = create.owned().into_future();
             match HeldNodes::with_fence_marker(Resource::WorkerId, session, node, None).await {
                 Ok(held) if held.term().is_held() => return Ok(Some(WorkerId(held, id))),

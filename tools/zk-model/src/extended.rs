@@ -102,6 +102,9 @@ impl TxnDraft<'_> {
         if take.claim_acl.is_some() && take.claims.is_none() {
             return Err(ErrorCode::BAD_ARGUMENTS);
         }
+        if let Some((claims, acl)) = take.claims.as_ref().zip(take.claim_acl.as_ref()) {
+            self.resolve_acl(acl, claims)?;
+        }
         let claim_of = |path: &str| {
             take.claims
                 .as_ref()

@@ -8,6 +8,7 @@
 mod apply;
 mod choose;
 mod extended;
+mod inherited_acl;
 mod quota;
 mod read;
 mod replies;

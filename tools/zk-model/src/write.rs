@@ -241,6 +241,7 @@ impl<'a> TxnDraft<'a> {
             }
             Request::SetAcl { path, acl, version } => {
                 check_path(path)?;
+                let acl = &self.resolve_acl(acl, path)?;
                 let state = self.existing_node(path)?;
                 check_permission(state, Perms::ADMIN)?;
                 check_version(state.aversion, *version)?;
@@ -328,6 +329,7 @@ impl<'a> TxnDraft<'a> {
             return Err(ErrorCode::SESSION_EXPIRED);
         }
         let parent_path = parent_of(&create.path);
+        let acl = self.resolve_acl(&create.acl, parent_path)?;
         let parent = self.existing_node(parent_path)?;
         check_permission(parent, Perms::CREATE)?;
         let path = if mode.is_sequential() {
@@ -349,7 +351,7 @@ impl<'a> TxnDraft<'a> {
             _ if mode.is_ephemeral() => self.session.0,
             _ => 0,
         };
-        self.insert_node(&path, create.data.as_ref(), &create.acl, owner);
+        self.insert_node(&path, create.data.as_ref(), &acl, owner);
         Ok(path)
     }
 

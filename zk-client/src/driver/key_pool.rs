@@ -37,6 +37,10 @@ impl KeyPool {
         self.take_from(&mut self.state(), acl)
     }
 
+    pub(crate) fn has_idle_key(&self, acl: &[Acl]) -> bool {
+        self.state().idle.iter().any(|key| key.acl == acl)
+    }
+
     /// Like [`take`](Self::take), but waits for as long as other transactions use keys.
     pub(crate) async fn wait_for_key(self: &Arc<Self>, acl: &[Acl]) -> Option<(IdleKey, KeyLoan)> {
         loop {

@@ -29,7 +29,6 @@ use crate::handle::builder::ClientBuilder;
 use crate::handle::lease::Lease;
 use crate::handle::recipe_support::RecipeSettings;
 use crate::logged_warnings::LoggedWarnings;
-use crate::ops::acl_cache::AclCache;
 use crate::ops::directory_forecast::DirectoryForecast;
 use crate::ops::listing::SharedListings;
 use crate::ops::logins::KnownLogins;
@@ -68,7 +67,6 @@ pub(crate) struct SharedClientState {
     pub(crate) warnings: LoggedWarnings,
     pub(crate) turn_queues: std::sync::Mutex<TurnQueues>,
     pub(crate) directory_forecast: std::sync::Mutex<DirectoryForecast>,
-    pub(crate) acl_cache: std::sync::Mutex<AclCache>,
     pub(crate) known_logins: std::sync::Mutex<KnownLogins>,
 }
 
@@ -149,10 +147,6 @@ impl Handle {
     #[must_use]
     pub fn acl(&self) -> &[Acl] {
         &self.0.acl
-    }
-
-    pub(crate) fn shared_acl(&self) -> Arc<[Acl]> {
-        Arc::clone(&self.0.acl)
     }
 
     pub(crate) fn has_chosen_acl(&self) -> bool {
@@ -501,7 +495,6 @@ impl Client {
             warnings: LoggedWarnings::default(),
             turn_queues: std::sync::Mutex::default(),
             directory_forecast: std::sync::Mutex::default(),
-            acl_cache: std::sync::Mutex::default(),
             known_logins,
         };
         let handle = Handle(Arc::new(HandleInner {
@@ -553,7 +546,6 @@ impl Client {
             auth,
             result_sender,
         });
-        self.acl_cache().clear();
         let answer = answer.await;
         self.session().info().marker_refusals().clear();
         match answer {

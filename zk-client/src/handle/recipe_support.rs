@@ -5,6 +5,7 @@ use std::sync::Arc;
 use tokio::runtime;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use zk_proto::inheritance::{AclRole, AclSource, Inheritance};
 use zk_proto::path::parent_of;
 use zk_proto::{Acl, Stat, Zxid};
 
@@ -13,21 +14,21 @@ use crate::driver::clock::SessionClock;
 use crate::error::Result;
 use crate::ops::admin::ReadSnapshot;
 use crate::ops::batch_read::{self, NodeReply};
-use crate::ops::derived_acl::{self, AclRule};
-use crate::ops::leaf_acl::{self, LeafKind};
 use crate::ops::owned::OwnedNode;
 use crate::ops::retry::{Retry, RetryPolicy};
 use crate::ops::stat_condition::StatCondition;
 use crate::ops::write_turns::{self, WriteTurn};
-use crate::ops::{TxnOp, admin, commit_once, container_acl, marker, tree, txn};
+use crate::ops::{TxnOp, acl_copy, admin, commit_once, container_acl, marker, tree, txn};
 
 /// The settings that a recipe gives its handle. The handles of an application have the defaults.
 #[derive(Clone, Default)]
 pub(super) struct RecipeSettings {
     /// See [`Handle::with_recovery`].
     has_recovery: bool,
-    /// An absolute path; see [`Handle::for_recipe`].
-    acl_source: Option<(Arc<str>, AclRule)>,
+    /// An absolute path; see [`Handle::with_acl_source`].
+    acl_source: Option<(Arc<str>, AclRole)>,
+    /// Replaces the ACL of the idempotency keys; see [`crate::ops::receipt`].
+    receipt_acl: Option<Arc<[Acl]>>,
     /// An absolute path; see [`Handle::with_markers_down_to`].
     deepest_marker_parent: Option<Arc<str>>,
 }
@@ -86,16 +87,21 @@ impl Handle {
         })
     }
 
-    /// Returns the handle of the recipe at `path`. Missing parents, [`ensure`](Self::ensure) and
-    /// [`with_derived_acl`](Self::with_derived_acl) derive their ACL from that znode. Markers stay
-    /// outside of it.
+    /// Returns the handle of the recipe at `path`. Its znodes
+    /// [inherit their ACLs](Self::with_acl_source), and its markers stay outside of `path`.
     #[must_use]
-    pub fn for_recipe(&self, path: &str, rule: AclRule) -> Self {
+    pub fn for_recipe(&self, path: &str, role: AclRole) -> Self {
+        let absolute_path = self.prepend_chroot_unchecked(path.to_owned());
+        self.with_acl_source(path, role)
+            .with_deepest_marker_parent(parent_of(&absolute_path))
+    }
+
+    /// Lets each create inherit its ACL, for the recipe at `path`. A znode other than `path` and
+    /// its parents has this role, unless its create names one.
+    #[must_use]
+    pub fn with_acl_source(&self, path: &str, role: AclRole) -> Self {
         let path = self.prepend_chroot_unchecked(path.to_owned());
-        self.clone_with(|inner| {
-            inner.recipe.deepest_marker_parent = Some(parent_of(&path).into());
-            inner.recipe.acl_source = Some((path.into(), rule));
-        })
+        self.clone_with(|inner| inner.recipe.acl_source = Some((path.into(), role)))
     }
 
     /// Lets the client create a marker directory in `parent` or in one of its ancestors, if the
@@ -175,35 +181,32 @@ impl Handle {
         marker::try_create_marker(self).await
     }
 
-    /// Returns the ACL with which an item moves. Unlike [`with_acl_of`](Self::with_acl_of), this
-    /// leaves out unknown readers, because an error would lose the item or block its queue.
-    pub async fn read_acl_for_move(&self, item: &str) -> Result<Vec<Acl>> {
-        derived_acl::read_acl_for_move(self, item).await
-    }
-
-    /// Returns the ACL with which an operator moves an item. Fails if a hidden user would lose any
-    /// permission that a recipe needs, while [`with_acl_of`](Self::with_acl_of) checks only READ.
-    pub async fn read_complete_acl(&self, item: &str) -> Result<Vec<Acl>> {
-        derived_acl::read_complete_acl(self, item).await
-    }
-
-    /// Returns a handle with the ACL for znodes below the [recipe's path](Self::for_recipe).
-    pub async fn with_derived_acl(&self) -> Result<Self> {
-        derived_acl::with_derived_acl(self).await
-    }
-
-    /// Returns the ACL for a new leaf in `directory`. A handle without a
-    /// [recipe's path](Self::for_recipe) takes the directory as that path. This sends no request if
-    /// the client has read the ACLs within the last 30 s.
-    pub async fn read_leaf_acl(&self, directory: &str, kind: LeafKind) -> Result<Arc<[Acl]>> {
-        leaf_acl::read_leaf_acl(self, directory, kind).await
-    }
-
-    /// Returns the probable result of [`read_leaf_acl`](Self::read_leaf_acl), without a request.
-    /// The guess can be too open, so a leaf with data must not get it.
+    /// Returns the ACL of the recipe's znodes with this role, for a request.
     #[must_use]
-    pub fn guess_leaf_acl(&self, directory: &str, kind: LeafKind) -> Option<Arc<[Acl]>> {
-        leaf_acl::guess_leaf_acl(self, directory, kind)
+    pub fn acl_for(&self, role: AclRole) -> Vec<Acl> {
+        match self.inheritance(role) {
+            Some(inheritance) => inheritance.to_acl(),
+            None => self.acl().to_vec(),
+        }
+    }
+
+    /// Returns an ACL that follows the znode `original` whatever ACL is chosen, for a request.
+    #[must_use]
+    pub fn acl_like(&self, original: &str, role: AclRole) -> Vec<Acl> {
+        let inheritance = Inheritance {
+            role,
+            source: &self.prepend_chroot_unchecked(original.to_owned()),
+            chosen: &[],
+            withholds_write: false,
+        };
+        inheritance.to_acl()
+    }
+
+    /// Returns the ACL with which a removed item returns to its queue. Unlike
+    /// [`with_acl_of`](Self::with_acl_of), this can leave out unknown readers, because an error
+    /// would block the queue.
+    pub async fn read_acl_for_put_back(&self, item: &str) -> Result<Vec<Acl>> {
+        acl_copy::read_acl_for_put_back(self, item).await
     }
 
     /// Waits for the earlier calls of this client that rewrite the znode, but at most for the
@@ -245,9 +248,46 @@ impl Handle {
         self.0.recipe.has_recovery
     }
 
-    pub(crate) fn acl_source(&self) -> Option<(&str, AclRule)> {
-        let (path, rule) = self.0.recipe.acl_source.as_ref()?;
-        Some((path, *rule))
+    pub(crate) fn acl_source(&self) -> Option<&str> {
+        self.0.recipe.acl_source.as_ref().map(|(path, _)| &**path)
+    }
+
+    /// The role of the znode at this absolute path. `None` if this is no recipe's handle.
+    pub(crate) fn role_at(&self, path: &str) -> Option<AclRole> {
+        let (recipe_path, role) = self.0.recipe.acl_source.as_ref()?;
+        let rest = recipe_path.strip_prefix(path);
+        let is_path = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+        Some(if is_path { AclRole::Path } else { *role })
+    }
+
+    /// Returns `None` if the chosen ACL wins.
+    pub(crate) fn inheritance(&self, role: AclRole) -> Option<Inheritance<'_>> {
+        let chosen = if self.has_chosen_acl() {
+            self.acl()
+        } else {
+            &[]
+        };
+        let source = match role.source() {
+            AclSource::Parent | AclSource::ParentOrRecipePath if self.has_chosen_acl() => {
+                return None;
+            }
+            AclSource::Parent => None,
+            _ => self.acl_source(),
+        };
+        Some(Inheritance {
+            role,
+            source: source.unwrap_or_default(),
+            chosen,
+            withholds_write: false,
+        })
+    }
+
+    pub(crate) fn with_receipt_acl(&self, acl: &[Acl]) -> Self {
+        self.clone_with(|inner| inner.recipe.receipt_acl = Some(acl.into()))
+    }
+
+    pub(crate) fn receipt_acl(&self) -> Option<&[Acl]> {
+        self.0.recipe.receipt_acl.as_deref()
     }
 
     pub(crate) fn with_deepest_marker_parent(&self, absolute_path: &str) -> Self {

@@ -1,9 +1,72 @@
-//! Copies an ACL that the server may have shown only in part. This module sends no request.
+//! Copies an ACL that the server may have shown only in part.
 //!
 //! A client without the permission ADMIN reads `user:x` in place of `user:hash`. It can copy such
 //! an entry only if it knows the identity from elsewhere: from its own ACL, or from its login.
 
-use zk_proto::{Acl, Id, Perms};
+use tracing::warn;
+use zk_proto::inheritance::AclRole;
+use zk_proto::path::parent_of;
+use zk_proto::{Acl, Id, OpCode, Perms, public_perms};
+
+use crate::error::{Error, ErrorKind, Result};
+use crate::handle::Handle;
+
+impl Handle {
+    /// Returns a handle for copies of the znode `source`. They have the same readers as `source`,
+    /// and give nobody more. If `source` does not exist, the handle keeps its ACL.
+    ///
+    /// Servers show the hashes of `digest` entries only to a client with the permission ADMIN.
+    /// Another client knows its login if it has only one, and the identities in the ACL of its
+    /// handle.
+    ///
+    /// # Errors
+    /// [`ErrorKind::NoAuth`] if the server hides the ACL, or the hash of an unknown reader.
+    pub async fn with_acl_of(&self, source: &str) -> Result<Self> {
+        let Some((acl, _)) = self.get_acl(source).into_future().optional().await? else {
+            return Ok(self.clone());
+        };
+        let copy = self.copy_acl(&acl).await?;
+        if copy.lost_perms.contains(Perms::READ) || copy.has_other_logins {
+            return Err(acl_error(source.to_owned(), HIDDEN_HASH_HINT));
+        }
+        Ok(self.with_acl(copy.entries))
+    }
+
+    /// Sends a request only if a hash is hidden.
+    pub(super) async fn copy_acl(&self, source: &[Acl]) -> Result<AclCopy> {
+        let logins = if has_hidden_hash(source) {
+            self.read_logins().await?
+        } else {
+            Vec::new()
+        };
+        Ok(AclCopy::new(source, self.acl(), &logins))
+    }
+
+    pub(super) fn warn_about_hidden_acl(&self, path: &str, consequence: &'static str) {
+        if self.shared_state().warnings.record(consequence, path) {
+            warn!(target: "zk_client::security", path, "{consequence}: {HIDDEN_HASH_HINT}");
+        }
+    }
+}
+
+/// See [`Handle::read_acl_for_put_back`].
+pub(crate) async fn read_acl_for_put_back(zk: &Handle, item: &str) -> Result<Vec<Acl>> {
+    let (acl, _) = zk.get_acl(item).await?;
+    let copy = zk.copy_acl(&acl).await?;
+    let directory = parent_of(item);
+    // The server can still copy the hidden hashes when the item is gone.
+    if !copy.is_complete() && zk.get_acl(directory).await?.0 == acl {
+        return Ok(zk.acl_like(directory, AclRole::Move));
+    }
+    if copy.lost_perms.contains(Perms::READ) {
+        zk.warn_about_hidden_acl(directory, "items that are put back lose readers");
+    }
+    Ok(copy.into_private_acl())
+}
+
+pub(super) fn acl_error(source: String, hint: &'static str) -> Error {
+    Error::not_applied(OpCode::GET_ACL, Some(source), ErrorKind::NoAuth).with_hint(hint)
+}
 
 /// The entries of an ACL that a client can give to another znode.
 #[derive(Debug, PartialEq, Eq)]
@@ -25,7 +88,7 @@ impl AclCopy {
         let mut entries = Vec::new();
         let mut left_out = Vec::new();
         for entry in source {
-            if !has_hidden_hash(entry) {
+            if !entry.id.has_hidden_hash() {
                 entries.push(entry.clone());
                 continue;
             }
@@ -46,6 +109,10 @@ impl AclCopy {
             lost_perms,
             left_out,
         }
+    }
+
+    pub(super) const fn is_complete(&self) -> bool {
+        self.lost_perms.is_empty() && !self.has_other_logins
     }
 
     /// The permissions in the source of each user that the copy denies some of `needed`.
@@ -75,7 +142,7 @@ impl AclCopy {
 
 /// The identities that a hidden hash can stand for, as far as this client knows them.
 fn find_identities(hidden: &Id, own_acl: &[Acl], logins: &[Id]) -> Vec<Id> {
-    let is_match = |id: &&Id| is_same_user(id, hidden);
+    let is_match = |id: &&Id| id.is_same_user(hidden);
     let own_ids = own_acl.iter().map(|entry| &entry.id);
     let mut ids: Vec<Id> = own_ids.filter(is_match).cloned().collect();
     if ids.is_empty() && logins.iter().any(|login| is_match(&login)) {
@@ -93,51 +160,18 @@ pub fn has_same_readers(one: &[Acl], other: &[Acl]) -> bool {
     }
     let count_entries = |acl: &[Acl], id: &Id| {
         let readers = acl.iter().filter(|entry| is_reader(entry));
-        readers.filter(|entry| is_same_user(&entry.id, id)).count()
+        readers.filter(|entry| entry.id.is_same_user(id)).count()
     };
     let mut ids = one.iter().chain(other).map(|entry| &entry.id);
     ids.all(|id| count_entries(one, id) == count_entries(other, id))
 }
 
-/// Whether `acl` lets an identity read that `other` does not.
-pub(super) fn has_further_readers(acl: &[Acl], other: &[Acl]) -> bool {
-    let may_read_other = |id: &Id| {
-        let mut readers = other.iter().filter(|entry| is_reader(entry));
-        readers.any(|entry| entry.id == Id::anyone() || is_same_user(&entry.id, id))
-    };
-    let mut readers = acl.iter().filter(|entry| is_reader(entry));
-    readers.any(|entry| !may_read_other(&entry.id))
+pub(super) fn has_hidden_hash(acl: &[Acl]) -> bool {
+    acl.iter().any(|entry| entry.id.has_hidden_hash())
 }
 
-/// Compares two identities. A hash that is hidden or missing matches each hash of its user.
-fn is_same_user(one: &Id, other: &Id) -> bool {
-    match (split_digest(one), split_digest(other)) {
-        (Some((user, None)), Some((other_user, _)))
-        | (Some((user, _)), Some((other_user, None))) => user == other_user,
-        _ => one == other,
-    }
-}
-
-/// The user of a `digest` identity, and its hash if the server has shown it.
-fn split_digest(id: &Id) -> Option<(&str, Option<&str>)> {
-    let (user, hash) = id.id.split_once(':').unwrap_or((&id.id, HIDDEN_HASH));
-    (id.scheme == "digest").then_some((user, (hash != HIDDEN_HASH).then_some(hash)))
-}
-
-/// Whether the server has replaced the hash of a `digest` entry, for a client without ADMIN.
-#[must_use]
-pub fn has_hidden_hash(entry: &Acl) -> bool {
-    matches!(split_digest(&entry.id), Some((_, None)))
-}
-
-pub(super) fn is_reader(entry: &Acl) -> bool {
+fn is_reader(entry: &Acl) -> bool {
     entry.perms.contains(Perms::READ)
-}
-
-/// The permissions that `acl` gives to every client.
-pub(super) fn public_perms(acl: &[Acl]) -> Perms {
-    let public = acl.iter().filter(|entry| entry.id == Id::anyone());
-    public.map(|entry| entry.perms).collect()
 }
 
 /// Stands for the authenticated identities of the client that creates the znode.
@@ -145,7 +179,9 @@ pub(super) fn creator_id() -> Id {
     Id::new("auth", "")
 }
 
-const HIDDEN_HASH: &str = "x";
+pub(super) const HIDDEN_HASH_HINT: &str = "the client cannot copy this ACL, so give it the \
+                                           permission ADMIN, or a default ACL that names the same \
+                                           users (default_acl, or --default-acl for zk)";
 
 #[cfg(test)]
 mod tests {

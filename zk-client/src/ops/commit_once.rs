@@ -301,6 +301,12 @@ impl IdempotencyKey {
                     self.return_to_session(1);
                     return Ok(AppliedTxn::WithoutReply { key });
                 }
+                // The source of the receipt may have a new ACL, which only a new key can get.
+                (Outcome::NotApplied, Some(1..), ErrorKind::InvalidAcl)
+                    if txn.handle().receipt_acl().is_some() && !self.is_new =>
+                {
+                    return Err(error);
+                }
                 // The servers have rejected the writes, and no other attempt is on its way.
                 (Outcome::NotApplied, Some(1..), _)
                 | (Outcome::NotApplied, None, ErrorKind::Unimplemented) => {

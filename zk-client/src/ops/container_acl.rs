@@ -1,26 +1,15 @@
 //! The ACL of a container that a recipe creates for its clients' znodes.
 //!
 //! The servers delete an empty container with its data, and a Stat does not show that a znode is
-//! one. So the users of the recipe lack WRITE there, and each server refuses their writes. A copy
-//! of the ACL gives them WRITE again: see [`super::leaf_acl`] and [`super::derived_acl`].
+//! one. So the users of the recipe lack WRITE there, and each server refuses their writes. A znode
+//! that [inherits](zk_proto::inheritance) the ACL gives them WRITE again.
 
+use zk_proto::inheritance::{AclRole, withhold_write};
 use zk_proto::path::join;
-use zk_proto::{Acl, EphemeralOwner, Perms, Stat};
+use zk_proto::{EphemeralOwner, Perms, Stat};
 
-use super::derived_acl::AclRule;
 use super::value_node::KEEP_NODE;
 use crate::{ErrorKind, Handle, Result, RetryPolicy};
-
-/// Returns the ACL without WRITE for the identities that may create children.
-pub(super) fn withhold_write(acl: &[Acl]) -> Vec<Acl> {
-    let mut acl = acl.to_vec();
-    for entry in &mut acl {
-        if entry.perms.contains(Perms::CREATE) {
-            entry.perms.remove(Perms::WRITE);
-        }
-    }
-    acl
-}
 
 /// See [`Handle::allow_data`].
 pub(crate) async fn allow_data(zk: &Handle, path: &str, seen: &Stat) -> Result<bool> {
@@ -48,14 +37,14 @@ async fn restore_write(zk: &Handle, path: &str) -> Result<bool> {
             entry.perms.insert(Perms::WRITE);
         }
     }
-    if restored == acl || withhold_write(&acl) != acl {
+    if restored == acl || withhold_write(acl.clone()) != acl {
         return Ok(false);
     }
     let (_, owner) = zk.child_pages(path).names_and_owner().await?;
     if !matches!(owner, None | Some(EphemeralOwner::Container)) {
         return Ok(false);
     }
-    let private = zk.for_recipe(path, AclRule::Private);
+    let private = zk.for_recipe(path, AclRole::Revision);
     private.ensure(join(path, KEEP_NODE)).await?;
     zk.set_acl(path, restored).version(0).await?;
     Ok(true)

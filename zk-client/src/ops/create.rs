@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
+use zk_proto::inheritance::AclRole;
 use zk_proto::path::join;
 use zk_proto::{Acl, CreateMode, MultiOp, OpCode, Path, Request, Response, Stat};
 
@@ -13,6 +14,7 @@ use crate::codec::IntoData;
 use crate::error::{Error, ErrorKind, Result};
 use crate::handle::Handle;
 use crate::ops::owned::OwnedNode;
+use crate::ops::parents::resolve_with_parent;
 use crate::ops::pending::{OutgoingRequest, OverloadPolicy, Pending};
 
 /// The bytes that a create can add to its path: 40 for the prefix of a protected name (`_c_`, a
@@ -122,6 +124,10 @@ pub struct Create {
     sequential: bool,
     ttl: Option<Duration>,
     acl: Option<Vec<Acl>>,
+    /// See [`Create::role`].
+    pub(crate) role: Option<AclRole>,
+    /// The ACL for the parent, if the client has found that missing.
+    pub(crate) parent_acl: Option<Vec<Acl>>,
     /// Creates the prefix by which the client finds the znode again.
     protection_prefix: Option<fn(&mut String, &Uuid)>,
     pub(crate) parents: Parents,
@@ -268,15 +274,26 @@ impl Create {
             | CreateMode::PersistentSequential
             | CreateMode::EphemeralSequential => OpCode::CREATE2,
         };
-        let default_acl = || self.handle.acl().to_vec();
+        let path = self.prepend_chroot(path);
         Ok(PreparedCreate(zk_proto::Create {
             op,
-            path: self.prepend_chroot(path),
+            acl: self.acl_at(&path),
+            path,
             data: Some(self.data.clone()),
-            acl: self.acl.clone().unwrap_or_else(default_acl),
             flags: mode.to_flags(),
             ttl_ms,
         }))
+    }
+
+    /// The ACL of the request. `path` is absolute.
+    pub(super) fn acl_at(&self, path: &str) -> Vec<Acl> {
+        if let Some(acl) = &self.acl {
+            return acl.clone();
+        }
+        match self.role.or_else(|| self.handle.role_at(path)) {
+            Some(role) => self.handle.acl_for(role),
+            None => self.handle.acl().to_vec(),
+        }
     }
 
     /// Converts the path of this create into an absolute one.
@@ -347,6 +364,32 @@ impl Create {
     pub fn protected_as(mut self, prefix: fn(&mut String, &Uuid)) -> Self {
         self.protection_prefix = Some(prefix);
         self
+    }
+
+    /// Lets the znode and its missing parents inherit their ACLs. If the handle has no
+    /// [recipe](Handle::with_acl_source), the recipe's path is the znode itself or its directory.
+    pub fn role(mut self, role: AclRole) -> Self {
+        self.role = Some(role);
+        self
+    }
+
+    /// Gives the znode the ACL of `original`, which the same transaction may delete first.
+    pub fn acl_like(self, original: &str, role: AclRole) -> Self {
+        let acl = self.handle.acl_like(original, role);
+        self.acl(acl)
+    }
+
+    /// Reads an inherited ACL now if the server cannot copy it. The create then takes its position
+    /// in the session's order at once, so that a read behind it shares its round trip.
+    ///
+    /// # Errors
+    /// As the create.
+    pub async fn read_acl_first(self) -> Result<Self> {
+        if !self.handle.session().info().lacks_extensions() {
+            return Ok(self);
+        }
+        // The reads are a large future, which most calls do not need.
+        Box::pin(resolve_with_parent(self)).await
     }
 
     /// Creates the innermost `levels` of missing parents as containers, and those above them as
@@ -455,6 +498,8 @@ impl Handle {
             sequential: false,
             ttl: None,
             acl: None,
+            role: None,
+            parent_acl: None,
             protection_prefix: None,
             parents: Parents::default(),
             container_levels: usize::MAX,

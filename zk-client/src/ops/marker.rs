@@ -13,12 +13,12 @@
 //!
 //! The directories are containers. Each marker has its own ACL.
 
+use zk_proto::inheritance::is_open;
 use zk_proto::path::{join, parent_of};
 use zk_proto::{Acl, OpCode, Perms};
 
 use super::acl_copy::creator_id;
 use super::create::Parents;
-use super::derived_acl::is_open;
 use super::owned::OwnedNode;
 use super::parents::ancestors_of;
 use crate::driver::marker_refusals::MarkerRefusal;
@@ -104,9 +104,12 @@ impl Handle {
             || path == self.prepend_chroot_unchecked(self.marker_directory().to_owned())
     }
 
-    /// The ACL of the handle. If that is read-only, its readers may also write the marker. The
-    /// servers refuse to store a receipt in a marker that is less protected than the source.
+    /// The ACL of the handle. If that is read-only, its readers may also write the marker. A key
+    /// for a [receipt](super::receipt) can have the ACL of its source instead.
     pub(super) fn marker_acl(&self) -> Vec<Acl> {
+        if let Some(acl) = self.receipt_acl() {
+            return acl.to_vec();
+        }
         let mut acl = self.acl().to_vec();
         if !acl.iter().any(|entry| entry.perms.contains(Perms::WRITE)) {
             for reader in acl

@@ -1,7 +1,6 @@
 //! The operations. Each is a builder: await it to send the request and wait for the reply, or call
 //! `submit()` to send it now and await the reply later.
 
-pub(crate) mod acl_cache;
 pub(crate) mod acl_copy;
 pub(crate) mod admin;
 pub(crate) mod batch_read;
@@ -9,10 +8,9 @@ pub(crate) mod commit_once;
 pub(crate) mod container_acl;
 mod create;
 mod create_loop;
-pub(crate) mod derived_acl;
 pub(crate) mod directory_forecast;
 mod fixed_name;
-pub(crate) mod leaf_acl;
+mod inherited_acl;
 pub(crate) mod listing;
 pub(crate) mod logins;
 mod lost_results;
@@ -24,6 +22,7 @@ pub(crate) mod pending;
 pub(crate) mod pipeline;
 mod read;
 pub(crate) mod read_nodes;
+mod receipt;
 pub(crate) mod retry;
 pub(crate) mod stat_condition;
 mod subtree_deletion;

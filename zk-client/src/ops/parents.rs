@@ -2,14 +2,16 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
+use zk_proto::inheritance::{AclRole, Inheritance, withhold_write};
 use zk_proto::path::parent_of;
 use zk_proto::{OpCode, Stat};
 
-use super::container_acl::withhold_write;
 use super::create::{Create, Created, Parents};
 use super::directory_forecast::DirectoryForecast;
+use super::inherited_acl::{VisibleAcls, resolve_acl};
 use super::pending::Pending;
 use crate::error::{Error, ErrorKind, Outcome, Result};
+use crate::handle::Handle;
 
 /// Counts how often one create has found its parents missing. The servers can delete a container
 /// again before the znode is created.
@@ -45,16 +47,22 @@ impl EarlyDirectory {
     /// Sends the request if `create` is that of a contender whose directory is probably missing.
     pub(super) fn send(create: &Create) -> Option<Self> {
         let path = contender_directory(create)?;
-        let is_missing = forecast(create).record_use(&path);
+        let is_missing = match create.handle.session().info().lacks_extensions() {
+            // The client has read the ACL of the directory.
+            true if create.role.is_some() && !create.handle.has_chosen_acl() => {
+                create.parent_acl.is_some()
+            }
+            _ => forecast(create).record_use(&path),
+        };
         // An invalid create must leave no directory.
         if !is_missing || create.prepare(None).is_err() {
             return None;
         }
         let zk = create.handle.without_chroot().without_retry();
-        let mut directory = zk.with_recovery(true).create(&path, "");
+        let mut directory = prepare_parent(&zk.with_recovery(true), create, &path, 0);
         directory.timeout = create.timeout;
-        if create.parents == Parents::Container {
-            directory = as_container(directory, create);
+        if let Some(acl) = &create.parent_acl {
+            directory = directory.acl(acl.clone());
         }
         let reply = directory.submit();
         Some(Self { path, reply })
@@ -68,17 +76,57 @@ impl EarlyDirectory {
     }
 }
 
-/// Makes a parent of `create` a container. Those that an application asks for keep their ACL.
-fn as_container(parent: Create, create: &Create) -> Create {
-    if create.container_levels == usize::MAX {
-        return parent.container();
+/// Prepares the create of the ancestor at the absolute `path`. `level` is 0 for the parent.
+fn prepare_parent(zk: &Handle, create: &Create, path: &str, level: usize) -> Create {
+    let is_container = create.parents == Parents::Container && level < create.container_levels;
+    // The containers that an application asks for keep their ACL.
+    let withholds_write = is_container && create.container_levels != usize::MAX;
+    let has_members = create.role == Some(AclRole::Member) && (level == 0 || withholds_write);
+    let role = match zk.role_at(path).or(create.role.map(|_| AclRole::Path)) {
+        Some(AclRole::Path) if has_members => Some(AclRole::MemberPath),
+        role => role,
+    };
+    let acl = match role.and_then(|role| zk.inheritance(role)) {
+        Some(inheritance) => Inheritance {
+            withholds_write,
+            ..inheritance
+        }
+        .to_acl(),
+        None if withholds_write => withhold_write(zk.acl().to_vec()),
+        None => zk.acl().to_vec(),
+    };
+    let parent = zk.create(path, "").acl(acl);
+    if is_container {
+        parent.container()
+    } else {
+        parent
     }
-    let acl = withhold_write(parent.handle.acl());
-    parent.acl(acl).container()
+}
+
+/// See [`Create::read_acl_first`]. If the parent is missing, this also finds the parent's ACL. If
+/// more is missing, the create keeps its inherited ACL.
+pub(super) async fn resolve_with_parent(mut create: Create) -> Result<Create> {
+    let zk = create.handle.clone();
+    let path = create.prepare(None)?.path().to_owned();
+    let (acl, parent) = (create.acl_at(&path), parent_of(&path));
+    let Some(inheritance) = Inheritance::parse(&acl) else {
+        return Ok(create);
+    };
+    let mut acls = VisibleAcls::read(&zk, &[(inheritance, parent)]).await?;
+    if !acls.by_path.contains_key(parent) {
+        let directory = prepare_parent(&zk, &create, parent, 0).acl_at(parent);
+        let directory = match resolve_acl(&zk, &directory, parent_of(parent)).await {
+            Err(error) if error.kind() == ErrorKind::NoNode => return Ok(create),
+            directory => directory?,
+        };
+        create.parent_acl = Some(directory.clone());
+        acls.by_path.insert(parent.to_owned(), Some(directory));
+    }
+    Ok(create.acl(acls.resolve(&inheritance, parent)?))
 }
 
 /// The absolute path of the parent, if `create` is that of a contender and may create that parent.
-/// A directory with a derived ACL does not count, because it needs a read first.
+/// The directories below a recipe's path do not count, because they rarely come and go.
 fn contender_directory(create: &Create) -> Option<String> {
     let is_contender = create.is_ephemeral() && create.is_sequential();
     let may_create = create.parents != Parents::Require && create.handle.acl_source().is_none();
@@ -110,30 +158,17 @@ async fn create_ancestors(create: &Create) -> Result<()> {
         }
     }
 
-    // A marker directory does not follow the recipe's path, which the client may be unable to read.
-    let is_for_markers = |path: &&str| create.handle.is_marker_directory(path);
-    let derived = if missing.iter().all(is_for_markers) {
-        zk.clone()
-    } else {
-        zk.with_derived_acl().await?
-    };
     let mut replies = Vec::new();
-    let persistent_count = missing.len().saturating_sub(create.container_levels);
-    for (index, ancestor) in missing.into_iter().enumerate() {
-        let mut parent = derived.create(ancestor, "");
-        if is_for_markers(&ancestor) {
+    for (level, ancestor) in missing.into_iter().rev().enumerate().rev() {
+        let mut parent = prepare_parent(&zk, create, ancestor, level);
+        // A marker directory follows no recipe's path, which the client may be unable to read.
+        if create.handle.is_marker_directory(ancestor) {
             parent = parent.acl(zk.marker_directory_acl(ancestor).await?);
         }
-        if create.parents == Parents::Container && index >= persistent_count {
-            parent = as_container(parent, create);
-        }
-        replies.push((ancestor, parent.into_future()));
+        replies.push(parent.into_future());
     }
-    for (ancestor, reply) in replies {
+    for reply in replies {
         let Err(error) = reply.await else {
-            if !is_for_markers(&ancestor) {
-                derived.on_directory_created(ancestor);
-            }
             continue;
         };
         // After a race or a lost reply, the next create shows whether the parent exists.

@@ -15,6 +15,7 @@ use crate::command::{DriverCommand, EventSender, ReplySender};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::Handle;
 use crate::metrics::RequestTimer;
+use crate::ops::inherited_acl;
 use crate::ops::retry::{self, Deadline};
 use crate::session::{Reply, SubmittedRequest, WatcherId, is_idempotent};
 
@@ -157,9 +158,6 @@ fn convert_reply<T>(
         }
         Ok(Err(error)) => {
             let error = error.map_path(|path| handle.strip_chroot(path));
-            if op == OpCode::CREATE2 {
-                handle.on_write_error(&error);
-            }
             Err(error.with_root(handle.root()))
         }
         // The task ends without an answer only if its runtime is shut down.
@@ -213,6 +211,19 @@ impl OutgoingRequest {
     }
 
     pub(crate) fn send_once<T: Send + 'static>(
+        self,
+        handle: Handle,
+        on_overload: OverloadPolicy,
+        convert: ConvertResponseFn<T>,
+    ) -> Pending<T> {
+        if self.request.inherits_acl() {
+            inherited_acl::send(self, handle, on_overload, convert)
+        } else {
+            self.send_unchanged(handle, on_overload, convert)
+        }
+    }
+
+    pub(super) fn send_unchanged<T: Send + 'static>(
         mut self,
         handle: Handle,
         on_overload: OverloadPolicy,
@@ -247,7 +258,7 @@ impl OutgoingRequest {
         })
     }
 
-    fn unsent_error(&self, handle: &Handle, kind: ErrorKind) -> Error {
+    pub(super) fn unsent_error(&self, handle: &Handle, kind: ErrorKind) -> Error {
         let path = self.request.path().map(str::to_owned);
         let error = Error::not_applied(self.request.op(), path, kind);
         error.map_path(|path| handle.strip_chroot(path))

@@ -5,11 +5,11 @@
 //! `zk-server` checks it inside the transaction. Apache's server cannot, so the caller chooses a
 //! [`CzxidFallback`].
 
+use zk_proto::inheritance::AclRole;
 use zk_proto::path::join;
 use zk_proto::{OpCode, Stat, Zxid};
 
 use super::commit_once::AppliedTxn;
-use super::leaf_acl::LeafKind;
 use super::owned::OwnedNode;
 use super::txn::{Txn, TxnResult};
 use crate::error::{Error, ErrorKind, Outcome, Result};
@@ -128,8 +128,7 @@ impl ReadNodes {
         let create = async {
             // The servers check the permission first, so this fails if the pin would have to stay.
             self.zk.delete(&*path).optional().await?;
-            let acl = self.zk.read_leaf_acl(&node.path, LeafKind::Member).await?;
-            let pin = self.zk.create(&*path, "").acl(&*acl);
+            let pin = self.zk.create(&*path, "").role(AclRole::Member);
             pin.ephemeral().owned().await
         };
         let pin = match create.await {

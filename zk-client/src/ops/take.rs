@@ -7,12 +7,13 @@
 use std::collections::BTreeSet;
 
 use futures::future::{BoxFuture, FutureExt, try_join_all};
+use zk_proto::inheritance::AclRole;
 use zk_proto::path::join;
 use zk_proto::{Acl, ChildEntry, ExtendedOp, OpCode, Reader, Zxid};
 
 use super::owned::OwnedNode;
 use super::retry::RetryPolicy;
-use super::txn::{is_extension_refused, mismatched_results_error};
+use super::txn::{Txn, is_extension_refused, mismatched_results_error};
 use super::{Child, Node};
 use crate::error::{ErrorKind, Outcome, Result};
 use crate::handle::Handle;
@@ -41,12 +42,18 @@ pub struct Take {
     handle: Handle,
     /// Its paths are those of the handle.
     take: zk_proto::Take,
-    /// See [`Take::acl`].
-    acl: Option<Vec<Acl>>,
 }
 
 /// The name and the content of each child.
 type TakenChildren = Vec<(String, Node)>;
+
+/// The result of the extended request.
+struct TakeReply {
+    children: Vec<Child>,
+    zxid: Zxid,
+    /// The ACL of the receipt.
+    acl: Vec<Acl>,
+}
 
 impl Take {
     /// Sets the maximum number of children to take. The server takes fewer if their data is large.
@@ -72,32 +79,36 @@ impl Take {
 
     /// Sends the extended request. Returns `None` if the server lacks or refuses it, or if there is
     /// no key for its receipt.
-    async fn commit(&self, zk: &Handle) -> Result<Option<(Vec<Child>, Zxid)>> {
+    async fn commit(&self, zk: &Handle) -> Result<Option<TakeReply>> {
         let absolute = |path: &String| self.handle.prepend_chroot(OpCode::TAKE, path.clone());
         let take = zk_proto::Take {
             path: absolute(&self.take.path)?,
             claims: self.take.claims.as_ref().map(absolute).transpose()?,
             ..self.take.clone()
         };
-        let zk = match &self.acl {
-            Some(acl) => &zk.with_acl(acl.clone()),
-            None => zk,
-        };
         let txn = zk.txn().extended(ExtendedOp::Take(take));
-        let receipt = match txn.apply_with_key(&mut zk.retry()).await {
-            Ok(Some(applied)) => applied.into_receipt()?,
-            Err(error) if !is_extension_refused(&error) => return Err(error),
-            Ok(None) | Err(_) => return Ok(None),
+        let apply = |txn: Txn| async move {
+            let mut retry = txn.handle().retry();
+            txn.apply_with_key(&mut retry).await
         };
-        decode_receipt(&receipt)
-            .map(Some)
-            .ok_or_else(mismatched_results_error)
+        let (applied, acl) = match txn.apply_with_receipt(&self.take.path, apply).await {
+            Ok((Some(applied), acl)) => (applied, acl),
+            Err(error) if !is_extension_refused(&error) => return Err(error),
+            Ok((None, _)) | Err(_) => return Ok(None),
+        };
+        let receipt = decode_receipt(&applied.into_receipt()?);
+        let (children, zxid) = receipt.ok_or_else(mismatched_results_error)?;
+        Ok(Some(TakeReply {
+            children,
+            zxid,
+            acl,
+        }))
     }
 
     async fn run(self) -> Result<TakenChildren> {
         loop {
             // The reason for a refusal can pass, and a listed child loses against other takes.
-            let mut taken = self.in_one_request().await?;
+            let mut taken = self.in_one_request().await?.map(|(children, _)| children);
             if taken.is_none() {
                 let names = self.list_oldest().await?;
                 taken = self.take_listed(names).await?;
@@ -168,13 +179,6 @@ impl Take {
 
 #[doc(hidden)]
 impl Take {
-    /// Replaces the handle's ACL for the receipt and the claims of a single request. The server
-    /// takes protected children only if they have the same ACL. Call this before the other options.
-    pub fn acl(mut self, acl: impl Into<Vec<Acl>>) -> Self {
-        self.acl = Some(acl.into());
-        self
-    }
-
     /// Skips each child whose name exists below `claims`.
     pub fn skip_claimed(mut self, claims: impl Into<String>) -> Self {
         self.take.claims = Some(claims.into());
@@ -185,27 +189,28 @@ impl Take {
     /// znode with the name of each below `claims`, as Curator's queues do with a `lockPath`.
     /// The contents need one more round trip. If that fails, the claims stay.
     pub fn claim(mut self, claims: impl Into<String>) -> Self {
-        let acl = self.acl.as_deref().unwrap_or(self.handle.acl());
-        self.take.claim_acl = Some(acl.to_vec());
+        self.take.claim_acl = Some(self.handle.acl().to_vec());
         self.skip_claimed(claims)
     }
 
     /// Takes the children only if one request can do that. Returns `None` otherwise, for callers
-    /// that have a better way than to list all children.
+    /// that have a better way than to list all children. A removed child keeps its readers if the
+    /// caller puts it back with the returned ACL.
     ///
     /// # Errors
     /// As [`Txn::commit_once`](crate::Txn::commit_once).
-    pub async fn in_one_request(&self) -> Result<Option<TakenChildren>> {
-        let Some((children, _)) = self.commit(&self.handle).await? else {
+    pub async fn in_one_request(&self) -> Result<Option<(TakenChildren, Vec<Acl>)>> {
+        let Some(TakeReply { children, acl, .. }) = self.commit(&self.handle).await? else {
             return Ok(None);
         };
         let reads = children.into_iter().map(|child| self.with_content(child));
         let children = try_join_all(reads).await?;
-        Ok(Some(children.into_iter().flatten().collect()))
+        Ok(Some((children.into_iter().flatten().collect(), acl)))
     }
 
     /// Like [`claim`](Self::claim) and [`in_one_request`](Self::in_one_request), but returns the
-    /// claims, in the order of the children. Their Stats have no times.
+    /// claims, in the order of the children. They are [members](AclRole::Member) of the recipe, and
+    /// their Stats have no times.
     ///
     /// # Errors
     /// As [`Txn::commit_once`](crate::Txn::commit_once).
@@ -214,8 +219,9 @@ impl Take {
     /// If you drop the future, claims may stay until the session ends.
     pub async fn claim_in_one_request(self, claims: &str) -> Result<Option<Vec<OwnedNode>>> {
         let session = self.handle.live_session().await?;
-        let committed = self.claim(claims).commit(&session).await?;
-        let Some((children, zxid)) = committed else {
+        let mut take = self.skip_claimed(claims);
+        take.take.claim_acl = Some(session.acl_for(AclRole::Member));
+        let Some(TakeReply { children, zxid, .. }) = take.commit(&session).await? else {
             return Ok(None);
         };
         let data = zk_proto::Take::CLAIM_DATA;
@@ -260,7 +266,6 @@ impl Handle {
         Take {
             handle: self.clone(),
             take,
-            acl: None,
         }
     }
 }

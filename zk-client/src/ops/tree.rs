@@ -25,13 +25,8 @@ impl Handle {
             if is_present(self.exists(&path).await)? {
                 return Ok(());
             }
-            let derived = self.with_derived_acl().await?;
-            let create = self.create(&path, "").acl(derived.acl());
-            match create.parents(Parents::Persistent).await {
-                Ok(_) => {
-                    derived.on_directory_created(&self.prepend_chroot_unchecked(path));
-                    return Ok(());
-                }
+            match self.create(&path, "").parents(Parents::Persistent).await {
+                Ok(_) => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::NodeExists => return Ok(()),
                 // The next iteration shows whether the znode exists.
                 Err(error) if error.outcome() == Outcome::Unknown && self.is_retry_enabled() => {

@@ -269,8 +269,7 @@ impl Txn {
         );
         let released = self.released;
         reply.and_then(move |results| {
-            let results = to_results(&handle, &targets, results);
-            let results = results.inspect_err(|error| handle.on_write_error(error))?;
+            let results = to_results(&handle, &targets, results)?;
             released.iter().for_each(NodeDeletedFlag::set);
             Ok(results)
         })

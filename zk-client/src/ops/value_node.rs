@@ -18,12 +18,11 @@ use bytes::Bytes;
 use futures::future::{join, lazy};
 use tokio::time::Instant;
 use tracing::warn;
+use zk_proto::inheritance::AclRole;
 use zk_proto::path::{join as child_path, parent_of};
 use zk_proto::{Add, ExtendedOp, OpCode};
 
 use super::Node;
-use super::commit_once::AppliedTxn;
-use super::derived_acl::AclRule;
 use super::read_nodes::{CzxidFallback, ReadNodes};
 use super::txn::{Txn, is_extension_refused, mismatched_results_error};
 use crate::{Error, ErrorKind, Handle, IntoData, Outcome, Result, RetryPolicy};
@@ -113,30 +112,19 @@ impl ValueNode {
     /// Returns `None` if the server cannot add. The fallback loses against each `add` of another
     /// client, so this first removes the obstacles that other clients may not have.
     async fn add_with_extension(&self, add: &Add) -> Result<Option<Bytes>> {
-        let mut with_counter_acl = None;
+        let txn = self.zk.txn().extended(ExtendedOp::Add(add.clone()));
         loop {
-            let zk = with_counter_acl.as_ref().unwrap_or(&self.zk);
-            let txn = zk.txn().extended(ExtendedOp::Add(add.clone()));
-            let refusal = match txn.apply_once().await.and_then(AppliedTxn::into_receipt) {
-                Err(error) if is_extension_refused(&error) => error,
-                sum => return sum.map(Some),
-            };
-            match refusal.kind() {
-                ErrorKind::NoNode => {
-                    let sum = self.compute_sum(add, None)?;
-                    let is_created = self.try_write(None, sum.clone()).await?;
-                    if is_created {
-                        return Ok(Some(sum));
-                    }
-                }
-                // The server stores the sum only in a key that has the ACL of the counter.
-                ErrorKind::InvalidAcl if with_counter_acl.is_none() => {
-                    match self.zk.with_acl_of(&self.path).await {
-                        Err(error) if error.kind() == ErrorKind::NoAuth => return Ok(None),
-                        zk => with_counter_acl = Some(zk?),
-                    }
-                }
-                _ => return Ok(None),
+            let apply = |txn: Txn| async move { txn.apply_once().await?.into_receipt() };
+            match txn.apply_with_receipt(&self.path, apply).await {
+                Ok((sum, _)) => return Ok(Some(sum)),
+                Err(error) if !is_extension_refused(&error) => return Err(error),
+                Err(error) if error.kind() != ErrorKind::NoNode => return Ok(None),
+                Err(_) => {}
+            }
+            let sum = self.compute_sum(add, None)?;
+            let is_created = self.try_write(None, sum.clone()).await?;
+            if is_created {
+                return Ok(Some(sum));
             }
         }
     }
@@ -227,8 +215,7 @@ impl ValueNode {
         data: Bytes,
     ) -> Result<Option<Txn>> {
         let Some(old) = old else {
-            let derived = self.zk.with_derived_acl().await?;
-            return Ok(Some(self.zk.txn().op(derived.create(&*self.path, data))));
+            return Ok(Some(self.zk.txn().create(&*self.path, data)));
         };
         let is_same_znode = keep_node(&self.zk, &self.path, old).await?;
         let mut set = self.zk.set(&*self.path, data);
@@ -316,7 +303,7 @@ async fn keep_node(zk: &Handle, path: &str, node: &Node) -> Result<bool> {
         return Ok(true);
     }
     let zk = zk.with_retry(RetryPolicy::until_answered());
-    let zk = zk.for_recipe(path, AclRule::Private);
+    let zk = zk.for_recipe(path, AclRole::Revision);
     match zk.ensure(child_path(path, KEEP_NODE)).await {
         // An operator has prepared the znode for a client that may only write it.
         Err(error) if error.kind() == ErrorKind::NoAuth => {

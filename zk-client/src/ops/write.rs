@@ -149,13 +149,9 @@ impl Handle {
 
     /// Replaces a znode's ACL.
     pub fn set_acl(&self, path: impl Into<String>, acl: impl Into<Vec<Acl>>) -> SetAcl {
-        let path = path.into();
-        // The recipes of this client follow the change at once.
-        let absolute_path = self.prepend_chroot_unchecked(path.clone());
-        self.acl_cache().remove(&absolute_path);
         SetAcl {
             handle: self.clone(),
-            path,
+            path: path.into(),
             version: None,
             timeout: None,
             acl: acl.into(),

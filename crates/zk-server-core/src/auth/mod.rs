@@ -2,10 +2,11 @@
 //!
 //! [`AccessPolicy::authorize`] is the only place where permission is granted: reads, writes,
 //! operations of a multi, events and the catch-up of setWatches all call it. The schemes known are
-//! `world`, `auth` (in requests only), `digest`, `ip`, `sasl`, `x509`, and the identity `super`,
-//! which no ACL binds.
+//! `world`, `digest`, `ip`, `sasl`, `x509`, and the identity `super`, which no ACL binds. Requests
+//! can also have `auth` and `inherit`.
 
 mod digest;
+mod inherited;
 mod ip;
 mod permission_cache;
 mod x509;

@@ -13,6 +13,7 @@
 mod close_session;
 mod extended;
 mod multi;
+mod new_acl;
 mod outstanding_changes;
 mod pending_children;
 mod quotas;
@@ -31,7 +32,7 @@ use zk_proto::{
     SessionId, StatPersisted, TTL_MS_MAX, Txn, TxnHeader, Xid, Zxid,
 };
 
-use crate::auth::{AccessPolicy, AuthError, Identities};
+use crate::auth::{AccessPolicy, Identities};
 use crate::memory::MemoryState;
 use crate::scheduler::chunk_steps;
 use crate::scheduler::cost::{ITEM_STEPS, encoded_bytes};
@@ -41,6 +42,7 @@ use crate::{
 };
 use close_session::ClosingSession;
 use multi::PartialMulti;
+use new_acl::DeletedAcls;
 use outstanding_changes::{OutstandingChanges, PendingNode};
 use quotas::OutstandingQuotas;
 use search_budget::SearchBudget;
@@ -64,6 +66,7 @@ pub(crate) struct PrepProcessor {
     /// The closing session whose ephemerals are deleted in chunks, if there is one.
     closing_session: Option<ClosingSession>,
     search_budget: SearchBudget,
+    deleted_acls: DeletedAcls,
     config: PrepConfig,
 }
 
@@ -116,6 +119,7 @@ impl PrepProcessor {
             multi: None,
             closing_session: None,
             search_budget: SearchBudget::default(),
+            deleted_acls: DeletedAcls::default(),
             config: PrepConfig {
                 enforce_quota: config.enforce_quota,
                 extended_types: config.extended_types,
@@ -203,6 +207,7 @@ impl PrepProcessor {
         ops: Vec<MultiOp>,
     ) -> Option<PreparedTxn> {
         self.search_budget = SearchBudget::default();
+        self.deleted_acls = DeletedAcls::for_multi(&ops);
         self.multi = Some(PartialMulti::new(ops));
         self.resume_multi(context)
     }
@@ -233,6 +238,7 @@ impl PrepProcessor {
         if result.is_err() {
             self.roll_back();
         }
+        self.deleted_acls = DeletedAcls::default();
         self.outstanding.finish_request();
         self.quotas.finish_request();
         let (op, txn) = result.unwrap_or_else(|code| (OpCode::ERROR, Txn::Error(code)));
@@ -458,8 +464,8 @@ impl PrepProcessor {
         let parent_end = requested_parent(&path)
             .ok_or(ErrorCode::BAD_ARGUMENTS)?
             .len();
-        let acl = context.resolve_acl(create.acl)?;
         let parent = path.get(..parent_end).unwrap_or("/");
+        let acl = self.resolve_acl(context, create.acl, parent)?;
         let parent = self.pending_node(context.tree, parent)?;
         context.check_permission(&parent.acl, Perms::CREATE)?;
         let cversion = parent.stat.cversion;
@@ -592,6 +598,7 @@ impl PrepProcessor {
         if node.child_count > 0 {
             return Err(ErrorCode::NOT_EMPTY);
         }
+        self.deleted_acls.record(&path, &node.acl);
         self.delete_nodes(context.tree, zxid, &[(&path, node)], parent_path, parent);
         Ok((OpCode::DELETE, Txn::Delete { path }))
     }
@@ -637,7 +644,7 @@ impl PrepProcessor {
         version: i32,
     ) -> Result<(OpCode, Txn), ErrorCode> {
         validate_path(&path)?;
-        let acl = context.resolve_acl(acl)?;
+        let acl = self.resolve_acl(context, acl, &path)?;
         let node = self.pending_node(context.tree, &path)?;
         context.check_permission(&node.acl, Perms::ADMIN)?;
         let version = next_version(node.stat.aversion, version)?;
@@ -730,15 +737,6 @@ impl WriteContext<'_> {
         } else {
             Err(ErrorCode::NO_AUTH)
         }
-    }
-
-    /// The ACL to store: valid, and with `auth` replaced by the client's identities.
-    fn resolve_acl(&mut self, acl: Vec<Acl>) -> Result<Vec<Acl>, ErrorCode> {
-        let fixed = self.policy.resolve_acl(self.identities, acl);
-        fixed.map_err(|refusal| match refusal {
-            AuthError::Invalid => ErrorCode::INVALID_ACL,
-            AuthError::Limit(limit) => self.reject_over_limit(limit),
-        })
     }
 
     /// Refuses a long text in the limits or statistics node of a quota. Any client may be able to

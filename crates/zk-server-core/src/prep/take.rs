@@ -3,6 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use zk_proto::inheritance::Inheritance;
 use zk_proto::path::{join, split};
 use zk_proto::{
     Acl, ChildEntry, Create, CreateMode, EphemeralOwner, ErrorCode, MultiOp, OpCode, Perms, Take,
@@ -39,7 +40,7 @@ pub(super) struct TakeSearch {
 impl TakeSearch {
     pub(super) fn begin(
         prep: &mut PrepProcessor,
-        context: &WriteContext<'_>,
+        context: &mut WriteContext<'_>,
         mut take: Take,
         txn_bytes_max: usize,
     ) -> Result<Self, ErrorCode> {
@@ -55,9 +56,15 @@ impl TakeSearch {
         if take.claim_acl.is_some() {
             take.bytes_max = take.bytes_max.min(CLAIMED_BYTES_MAX);
         }
-        let acl = take.claim_acl.as_deref().unwrap_or_default();
+        // The length of the claims decides how many fit into the transaction.
+        let mut acl = take.claim_acl.clone().unwrap_or_default();
+        if let Some(claims) = &take.claims
+            && Inheritance::parse(&acl).is_some()
+        {
+            acl = prep.resolve_acl(context, acl, claims)?;
+        }
         Ok(Self {
-            op_bytes: 2 * SHORT_PART_BYTES_MAX + encoded_bytes(|out| out.put_records(acl)),
+            op_bytes: 2 * SHORT_PART_BYTES_MAX + encoded_bytes(|out| out.put_records(&acl)),
             changed: ChangedPaths::below(&take.path),
             children: PendingChildren::new(context.tree, take.path.clone(), &parent),
             take,

@@ -1,0 +1,247 @@
+//! The one rule for the ACL of a recipe's znode (ADR 31).
+//!
+//! A request names no users, but has an entry of the scheme `inherit`. Our leader replaces that
+//! entry, as it replaces `auth`. For Apache's server, the client does so. Both call this module.
+
+use alloc::vec::Vec;
+
+use crate::acl::public_perms;
+use crate::{Acl, Id, Perms};
+
+/// What a new znode is to its recipe. The numbers are those on the wire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AclRole {
+    /// A recipe's path, or one of its parents.
+    Path = 1,
+    /// A recipe's path that a lock or a group creates for its members.
+    MemberPath = 2,
+    /// A directory or a flag. It reveals no protected data.
+    Directory = 3,
+    /// The directory of a queue's items, if that is not the recipe's path.
+    ItemDirectory = 4,
+    /// A directory in which the clients of a queue coordinate.
+    ClaimDirectory = 5,
+    /// A directory or a flag of a job queue.
+    JobDirectory = 6,
+    /// A znode with data that the users share, such as a task, or its directory.
+    Record = 7,
+    /// A znode without which the other users can still work, or its directory.
+    Revision = 8,
+    /// An item of a queue.
+    Item = 9,
+    /// A job. Workers also write it.
+    Job = 10,
+    /// A contender, a member, an instance or a claim.
+    Member = 11,
+    /// A copy of a znode for the same readers, such as a staged value.
+    Copy = 12,
+    /// An item or a job that a consumer moves.
+    Move = 13,
+    /// A job that an operator moves, or a directory that is created again.
+    Replacement = 14,
+}
+
+/// The znode whose ACL a role follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AclSource {
+    /// The parent.
+    Parent,
+    /// The recipe's path. If that is missing, the parent.
+    RecipePath,
+    /// The parent, unless the recipe's path [is stricter](Inheritance::prefers_source).
+    ParentOrRecipePath,
+    /// The znode that the new one copies or replaces. Its ACL stays exactly as it is.
+    Original,
+}
+
+impl AclRole {
+    /// All roles.
+    pub const ALL: [Self; 14] = [
+        Self::Path,
+        Self::MemberPath,
+        Self::Directory,
+        Self::ItemDirectory,
+        Self::ClaimDirectory,
+        Self::JobDirectory,
+        Self::Record,
+        Self::Revision,
+        Self::Item,
+        Self::Job,
+        Self::Member,
+        Self::Copy,
+        Self::Move,
+        Self::Replacement,
+    ];
+
+    /// The znode whose ACL this role follows.
+    #[must_use]
+    pub const fn source(self) -> AclSource {
+        match self {
+            Self::Path | Self::MemberPath => AclSource::Parent,
+            Self::Item | Self::Job | Self::Member => AclSource::ParentOrRecipePath,
+            Self::Copy | Self::Move | Self::Replacement => AclSource::Original,
+            _ => AclSource::RecipePath,
+        }
+    }
+
+    /// The permissions on the new znode, for a user that has `perms` on the source.
+    fn extend_perms(self, perms: Perms) -> Perms {
+        let changes = Perms::WRITE | Perms::DELETE;
+        let is_creator = perms.contains(Perms::CREATE);
+        match self {
+            // This user could have created the directory itself, with any ACL.
+            Self::MemberPath | Self::Directory | Self::ItemDirectory | Self::ClaimDirectory
+                if is_creator && perms.contains(Perms::READ) =>
+            {
+                perms | USER_PERMS
+            }
+            // A user that may delete items is a consumer.
+            Self::ClaimDirectory if perms.contains(Perms::DELETE) => perms | USER_PERMS,
+            // This user can replace the data anyway.
+            Self::Path | Self::JobDirectory | Self::Record | Self::Revision
+                if is_creator && perms.intersects(changes) =>
+            {
+                perms | changes
+            }
+            Self::Member if is_creator => perms | Perms::WRITE,
+            _ => perms,
+        }
+    }
+}
+
+/// An ACL that follows another znode. Layout: an entry with the scheme `inherit`, the role as its
+/// permissions and the source as its id, and then the entries of the chosen ACL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Inheritance<'a> {
+    /// Decides how the znode follows its source.
+    pub role: AclRole,
+    /// The absolute path of the recipe or of the original. Empty if only the parent counts.
+    pub source: &'a str,
+    /// The ACL for an open source. Empty stands for the open ACL.
+    pub chosen: &'a [Acl],
+    /// Whether the users that may create children lack WRITE, as in a recipe's container.
+    pub withholds_write: bool,
+}
+
+impl<'a> Inheritance<'a> {
+    /// Returns `None` for an ordinary ACL, and for an unknown role.
+    #[must_use]
+    pub fn parse(acl: &'a [Acl]) -> Option<Self> {
+        let (first, chosen) = acl.split_first()?;
+        if first.id.scheme != SCHEME {
+            return None;
+        }
+        let number = first.perms.0 & !WITHHOLDS_WRITE;
+        Some(Self {
+            role: AclRole::ALL
+                .into_iter()
+                .find(|role| *role as i32 == number)?,
+            source: &first.id.id,
+            chosen,
+            withholds_write: first.perms.0 & WITHHOLDS_WRITE != 0,
+        })
+    }
+
+    /// The entries for a request.
+    #[must_use]
+    pub fn to_acl(&self) -> Vec<Acl> {
+        let flag = i32::from(self.withholds_write) * WITHHOLDS_WRITE;
+        let first = Acl::new(Perms(self.role as i32 | flag), Id::new(SCHEME, self.source));
+        [first].into_iter().chain(self.chosen.to_vec()).collect()
+    }
+
+    /// Whether the ACL of the source decides, instead of the parent's. `None` stands for an ACL
+    /// that the client may not read.
+    ///
+    /// An operator can protect a directory on its own, or only the recipe's path. So the path
+    /// decides for an item if the directory is open, or has a reader that the path lacks.
+    #[must_use]
+    pub fn prefers_source(&self, source: Option<&[Acl]>, parent: Option<&[Acl]>) -> bool {
+        match (self.role.source(), source, parent) {
+            (AclSource::Parent, ..) => false,
+            (AclSource::RecipePath | AclSource::Original, ..) => true,
+            (_, _, None) => false,
+            (_, None, Some(parent)) => is_open(parent),
+            (_, Some(source), Some(parent)) => {
+                !is_open(source) && (is_open(parent) || has_further_readers(parent, source))
+            }
+        }
+    }
+
+    /// Whether the znode gets the [default ACL](Self::default_acl) instead of a copy of `acl`.
+    #[must_use]
+    pub fn is_exempt(&self, acl: &[Acl]) -> bool {
+        // Any client could have created such a znode first, with any ACL.
+        let is_free = |perms| public_perms(acl).contains(perms);
+        match self.role {
+            AclRole::Copy | AclRole::Move | AclRole::Replacement => acl.is_empty(),
+            _ if is_open(acl) => true,
+            AclRole::Path | AclRole::MemberPath => is_free(Perms::CREATE | Perms::READ),
+            AclRole::Directory | AclRole::ItemDirectory | AclRole::JobDirectory => {
+                is_free(Perms::CREATE) && !self.chosen.is_empty()
+            }
+            _ => false,
+        }
+    }
+
+    /// The chosen ACL, or else the open one.
+    #[must_use]
+    pub fn default_acl(&self) -> Vec<Acl> {
+        let mut acl = self.chosen.to_vec();
+        if acl.is_empty() {
+            acl.push(Acl::open());
+        }
+        self.restrict(acl)
+    }
+
+    /// Copies `acl`, with the permissions that the users of the recipe need.
+    #[must_use]
+    pub fn copy(&self, acl: &[Acl]) -> Vec<Acl> {
+        let extend = |entry: &Acl| Acl::new(self.role.extend_perms(entry.perms), entry.id.clone());
+        self.restrict(acl.iter().map(extend).collect())
+    }
+
+    fn restrict(&self, acl: Vec<Acl>) -> Vec<Acl> {
+        if self.withholds_write {
+            withhold_write(acl)
+        } else {
+            acl
+        }
+    }
+}
+
+/// Returns the ACL without WRITE for the users that may create children. The servers delete an
+/// empty container with its data, so a recipe's container refuses data.
+#[must_use]
+pub fn withhold_write(mut acl: Vec<Acl>) -> Vec<Acl> {
+    for entry in &mut acl {
+        if entry.perms.contains(Perms::CREATE) {
+            entry.perms.remove(Perms::WRITE);
+        }
+    }
+    acl
+}
+
+/// Whether everybody has all permissions that a recipe can need, or the ACL is that of an open
+/// container. An empty ACL binds nobody.
+#[must_use]
+pub fn is_open(acl: &[Acl]) -> bool {
+    let perms = public_perms(acl);
+    acl.is_empty() || perms.contains(USER_PERMS) || perms == Perms::ALL.difference(Perms::WRITE)
+}
+
+/// Whether `acl` lets a user read that `other` does not.
+fn has_further_readers(acl: &[Acl], other: &[Acl]) -> bool {
+    let is_reader = |entry: &&Acl| entry.perms.contains(Perms::READ);
+    let may_read_other = |entry: &Acl| {
+        let mut readers = other.iter().filter(is_reader);
+        readers.any(|reader| reader.id.is_anyone() || reader.id.is_same_user(&entry.id))
+    };
+    acl != other && !acl.iter().filter(is_reader).all(may_read_other)
+}
+
+/// All permissions that a recipe can need.
+pub const USER_PERMS: Perms = Perms::ALL.difference(Perms::ADMIN);
+
+const SCHEME: &str = "inherit";
+const WITHHOLDS_WRITE: i32 = 1 << 8;
