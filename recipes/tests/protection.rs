@@ -10,12 +10,11 @@ use zk_recipes::{
 };
 use zk_testkit::{Direction, OpCode, TestServer};
 
-use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
     ProxiedClient, client_builder, connect_to, or_timeout, run_until_blocked, start_server,
     start_with_client,
 };
-use crate::rights::{WITHOUT_ADMIN, connect_user};
+use crate::rights::{WITHOUT_ADMIN, connect_copier, connect_user, connect_user_with};
 use crate::warnings::record_warnings;
 
 /// The ACL that lets the clients of a test do anything, and hides nothing.
@@ -58,7 +57,7 @@ fn assert_names_remedy(error: &Error, permission: &str) {
 #[tokio::test]
 async fn a_user_with_the_documented_rights_protects_and_changes_its_znodes() {
     let (server, anonymous) = start_with_client().await;
-    let (_, admin) = connect_user(&server, "admin", Perms::ALL).await;
+    let (operator, admin) = connect_user(&server, "admin", Perms::ALL).await;
     let (zk, own) = connect_user(&server, "app", Perms::empty()).await;
     let cr = Perms::CREATE | Perms::READ;
     let cdr = cr | Perms::DELETE;
@@ -114,11 +113,9 @@ async fn a_user_with_the_documented_rights_protects_and_changes_its_znodes() {
         let znodes = descendants(&zk, path).await;
         assert!(!znodes.is_empty(), "{path}");
         for znode in znodes {
-            let acl = acl_of(&zk, &znode).await;
-            assert!(
-                acl.iter().all(|entry| entry.id == own.id),
-                "{znode}: {acl:?}"
-            );
+            let acl = acl_of(&operator, &znode).await;
+            let ids = Vec::from_iter(acl.iter().map(|entry| &entry.id));
+            assert_eq!(ids, [&admin.id, &own.id], "{znode}");
             anonymous.get(&znode).await.unwrap_err();
         }
     }
@@ -145,8 +142,8 @@ async fn a_chosen_acl_wins_even_if_it_is_open() {
 #[tokio::test]
 async fn a_recipe_that_would_lock_out_a_user_fails_until_it_knows_the_hash() {
     let server = start_server().await;
-    let (_, alice) = connect_user(&server, "alice", WITHOUT_ADMIN).await;
-    let (zk, bob) = connect_user(&server, "bob", WITHOUT_ADMIN).await;
+    let (_, alice) = connect_copier(&server, "alice", WITHOUT_ADMIN).await;
+    let (zk, bob) = connect_copier(&server, "bob", WITHOUT_ADMIN).await;
     let acl = [alice.clone(), bob.clone()];
     zk.create("/r", "").acl(acl.clone()).await.unwrap();
     let errors = [
@@ -176,8 +173,8 @@ async fn a_recipe_that_would_lock_out_a_user_fails_until_it_knows_the_hash() {
 #[tokio::test]
 async fn an_unknown_user_that_never_reads_the_items_is_no_obstacle() {
     let server = start_server().await;
-    let (_, producer) = connect_user(&server, "producer", Perms::CREATE).await;
-    let (zk, own) = connect_user(&server, "app", WITHOUT_ADMIN).await;
+    let (_, producer) = connect_copier(&server, "producer", Perms::CREATE).await;
+    let (zk, own) = connect_copier(&server, "app", WITHOUT_ADMIN).await;
     zk.create("/q", "").acl([producer, own]).await.unwrap();
     let queue = Queue::new(&zk, "/q");
     let log = record_warnings(async { queue.put("item").await.unwrap() }).await;
@@ -191,8 +188,8 @@ async fn an_unknown_user_that_never_reads_the_items_is_no_obstacle() {
 #[tokio::test]
 async fn a_producer_fails_if_it_may_not_read_the_acl_or_would_lock_out_the_only_consumer() {
     let server = start_server().await;
-    let (consumer, owner) = connect_user(&server, "owner", Perms::ALL).await;
-    let (zk, own) = connect_user(&server, "producer", Perms::CREATE).await;
+    let (consumer, owner) = connect_copier(&server, "owner", Perms::ALL).await;
+    let (zk, own) = connect_copier(&server, "producer", Perms::CREATE).await;
     consumer.ensure("/q").await.unwrap();
     let queue = Queue::new(&zk, "/q");
     for (perms, remedy) in [(own.perms, "READ"), (own.perms | Perms::READ, "ADMIN")] {
@@ -212,8 +209,8 @@ async fn a_producer_fails_if_it_may_not_read_the_acl_or_would_lock_out_the_only_
 #[tokio::test]
 async fn an_administrator_that_a_contender_leaves_out_still_gets_the_lock() {
     let server = start_server().await;
-    let (admin, all) = connect_user(&server, "admin", Perms::ALL).await;
-    let (zk, own) = connect_user(&server, "app", WITHOUT_ADMIN).await;
+    let (admin, all) = connect_copier(&server, "admin", Perms::ALL).await;
+    let (zk, own) = connect_copier(&server, "app", WITHOUT_ADMIN).await;
     zk.create("/lock", "").acl([all, own]).await.unwrap();
     let mut guard = None;
     let log = record_warnings(async { guard = Mutex::new(&zk, "/lock").lock().await.ok() }).await;
@@ -254,7 +251,7 @@ async fn a_user_that_was_refused_is_in_the_acl_of_its_first_znodes() {
 #[tokio::test]
 async fn a_second_login_gets_no_access_to_the_znodes() {
     let server = start_server().await;
-    let (zk, own) = connect_user(&server, "app", WITHOUT_ADMIN).await;
+    let (zk, own) = connect_copier(&server, "app", WITHOUT_ADMIN).await;
     zk.create("/q", "").acl([own]).await.unwrap();
     let queue = Queue::new(&zk, "/q");
     // The same login twice is one login.
@@ -313,72 +310,137 @@ async fn a_producer_of_a_public_job_queue_cannot_list_or_delete_jobs() {
 }
 
 #[tokio::test]
-async fn a_busy_producer_waits_for_no_acl_and_notices_a_protection_within_30_s() {
-    let server = start_server_on_real_clock().await;
-    let operator = ProxiedClient::connect(&server).await;
-    let client = ProxiedClient::connect(&server).await;
-    let zk = &operator.zk;
-    let queue = Queue::new(&client.zk, "/q");
-    for _ in 0..20 {
+async fn the_next_put_and_the_next_lock_follow_a_changed_acl() {
+    for has_extensions in [true, false] {
+        let (server, operator) = start_with_client().await;
+        let client = match has_extensions {
+            true => ProxiedClient::connect(&server).await,
+            false => ProxiedClient::connect_without_extensions(&server).await,
+        };
+        operator.ensure("/lock").await.unwrap();
+        let (queue, mutex) = (
+            Queue::new(&client.zk, "/q"),
+            Mutex::new(&client.zk, "/lock"),
+        );
         queue.put("item").await.unwrap();
+        let reads_before = client.count_requests(OpCode::GET_ACL);
+        for acl in [only_loopback(), vec![Acl::open()], only_loopback()] {
+            for path in ["/q", "/lock"] {
+                operator.set_acl(path, acl.clone()).await.unwrap();
+            }
+            queue.put("item").await.unwrap();
+            assert_eq!(newest_item_acl(&operator).await, acl);
+            let guard = mutex.lock().await.unwrap();
+            assert_eq!(acl_of(&operator, guard.path()).await, acl);
+            guard.release().await.unwrap();
+        }
+        let reads = client.count_requests(OpCode::GET_ACL) - reads_before;
+        assert_eq!(reads, if has_extensions { 0 } else { 6 });
     }
-    // A slow machine can reach the next read.
-    assert!(client.count_requests(OpCode::GET_ACL) < 10);
-
-    zk.set_acl("/q", only_loopback()).await.unwrap();
-    skip_time(Duration::from_secs(30));
-    queue.put("item").await.unwrap();
-    assert_eq!(newest_item_acl(zk).await, only_loopback());
-
-    // The client's own change counts at once.
-    client.zk.set_acl("/q", [Acl::open()]).await.unwrap();
-    queue.put("item").await.unwrap();
-    assert_eq!(newest_item_acl(zk).await, [Acl::open()]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_aging_acl_is_read_beside_the_put() {
-    let _frozen = crate::common::clock::freeze_clock();
-    let server = start_server_on_real_clock().await;
-    let client = ProxiedClient::connect(&server).await;
-    let queue = Queue::new(&client.zk, "/q");
-    queue.put("item").await.unwrap();
-    tokio::time::advance(Duration::from_secs(20)).await;
-
-    let requests = [OpCode::GET_ACL, OpCode::MULTI].map(|op| client.proxy.wait_for_request(op));
-    let replies = client.proxy.pause_frames(Direction::ToClient);
-    let put = tokio::spawn(async move { queue.put("item").await });
-    or_timeout(futures::future::join_all(requests)).await;
-    drop(replies);
-    or_timeout(put).await.unwrap().unwrap();
 }
 
 #[tokio::test]
-async fn the_lock_of_a_new_key_waits_for_no_acl_and_never_holds_with_a_wrong_one() {
+async fn the_lock_of_a_new_key_follows_its_ancestor_in_one_round_trip() {
     let (server, zk) = start_with_client().await;
     let client = ProxiedClient::connect(&server).await;
+    let user = |perms| vec![Acl::new(perms, Id::new("ip", "127.0.0.0/8"))];
+    let ancestor = user(Perms::CREATE | Perms::READ);
+    zk.create("/locks", "").acl(ancestor).await.unwrap();
     let mutex = |key| Mutex::new(&client.zk, format!("/locks/{key}"));
-    mutex("first")
-        .lock()
-        .await
-        .unwrap()
-        .release()
-        .await
-        .unwrap();
+    let guard = mutex("first").lock().await.unwrap();
+    guard.release().await.unwrap();
 
-    zk.create("/locks/secret", "")
-        .acl(only_loopback())
-        .await
-        .unwrap();
-    let requests = [OpCode::GET_ACL, OpCode::PAGE].map(|op| client.proxy.wait_for_request(op));
+    let ops = [OpCode::CREATE_CONTAINER, OpCode::CREATE2, OpCode::PAGE];
+    let requests = ops.map(|op| client.proxy.wait_for_request(op));
     let replies = client.proxy.pause_frames(Direction::ToClient);
-    let mutex = mutex("secret");
+    let mutex = mutex("second");
     let lock = tokio::spawn(async move { mutex.lock().await });
     or_timeout(futures::future::join_all(requests)).await;
     drop(replies);
     let guard = or_timeout(lock).await.unwrap().unwrap();
-    assert_eq!(descendants(&zk, "/locks/secret").await, [guard.path()]);
-    assert_eq!(acl_of(&zk, guard.path()).await, only_loopback());
+    assert_eq!(acl_of(&zk, guard.path()).await, user(WITHOUT_ADMIN));
+    assert_eq!(client.count_requests(OpCode::GET_ACL), 0);
+}
+
+#[tokio::test]
+async fn a_new_path_follows_its_ancestor_unless_everybody_may_create_and_read_there() {
+    for has_extensions in [true, false] {
+        let server = start_server().await;
+        let (zk, own) = connect_user_with(&server, "app", Perms::ALL, has_extensions).await;
+        for bits in 0..=Perms::ALL.0 {
+            let public = Acl::new(Perms(bits), Id::anyone());
+            let ancestor = format!("/{bits}");
+            zk.create(&ancestor, "")
+                .acl([own.clone(), public.clone()])
+                .await
+                .unwrap();
+            let path = format!("{ancestor}/team/q");
+            Queue::new(&zk, &*path).put("item").await.unwrap();
+
+            let acl = acl_of(&zk, &descendants(&zk, &path).await[0]).await;
+            let is_readable = zk_proto::public_perms(&acl).contains(Perms::READ);
+            assert_eq!(is_readable, public.perms.contains(Perms::READ), "{bits}");
+            let is_free = public.perms.contains(Perms::CREATE | Perms::READ);
+            assert_eq!(acl == [Acl::open()], is_free, "{bits}");
+        }
+    }
+}
+
+/// The servers hide the hash of the workers' user from the producer, although it has ADMIN.
+#[tokio::test]
+async fn a_put_reaches_a_worker_with_admin_or_fails() {
+    for has_extensions in [true, false] {
+        let server = start_server().await;
+        let (_, other) = connect_user(&server, "other", WITHOUT_ADMIN).await;
+        let (worker, owner) = connect_user(&server, "worker", Perms::ALL).await;
+        let (zk, own) = connect_user_with(&server, "shop", WITHOUT_ADMIN, has_extensions).await;
+        for acl in [vec![owner.clone(), own.clone()], vec![owner, own, other]] {
+            let path = format!("/q{}", acl.len());
+            worker.create(&path, "").acl(acl.clone()).await.unwrap();
+            for child in ["ready", "items"] {
+                let create = worker.create(format!("{path}/{child}"), "");
+                create.acl(acl.clone()).await.unwrap();
+            }
+            let job = JobQueue::<u32>::new(&zk, &*path).put(&1).await.map(drop);
+            let item = Queue::new(&zk, format!("{path}/items")).put("item").await;
+            for put in [job, item] {
+                match has_extensions {
+                    true => put.unwrap(),
+                    false => assert_names_remedy(&put.unwrap_err(), "ADMIN"),
+                }
+            }
+            for znode in descendants(&worker, &path).await {
+                assert_eq!(acl_of(&worker, &znode).await, acl);
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_consumer_protects_open_claims_and_leaves_any_other_acl() {
+    for has_extensions in [true, false] {
+        let (server, stranger) = start_with_client().await;
+        let (zk, own) = connect_user_with(&server, "app", Perms::ALL, has_extensions).await;
+        let consume = async || {
+            let queue = Queue::new(&zk, "/q");
+            queue.put("item").await.unwrap();
+            let delivery = or_timeout(queue.deliveries().next()).await;
+            delivery.unwrap().unwrap().ack().await.unwrap();
+            acl_of(&zk, "/q-claims").await
+        };
+        consume().await;
+        assert_eq!(consume().await, [Acl::open()]);
+
+        zk.set_acl("/q", [own.clone()]).await.unwrap();
+        assert_eq!(consume().await, [own]);
+        stranger
+            .create("/q-claims/queue-0000000003", "")
+            .await
+            .unwrap_err();
+
+        zk.set_acl("/q-claims", only_loopback()).await.unwrap();
+        assert_eq!(consume().await, only_loopback());
+    }
 }
 
 #[tokio::test]
@@ -398,9 +460,12 @@ async fn a_contender_with_data_is_never_open() {
 }
 
 /// Returns a client of the only user of the queue `/q`. That user lacks ADMIN.
-async fn connect_queue_owner(server: &TestServer) -> ProxiedClient {
+async fn connect_queue_owner(server: &TestServer, has_extensions: bool) -> ProxiedClient {
     let (_, own) = connect_user(server, "app", WITHOUT_ADMIN).await;
-    let client = ProxiedClient::connect(server).await;
+    let client = match has_extensions {
+        true => ProxiedClient::connect(server).await,
+        false => ProxiedClient::connect_without_extensions(server).await,
+    };
     client.zk.add_auth("digest", "app:secret").await.unwrap();
     client.zk.create("/q", "").acl([own]).await.unwrap();
     client
@@ -410,7 +475,7 @@ async fn connect_queue_owner(server: &TestServer) -> ProxiedClient {
 #[tokio::test]
 async fn a_client_knows_its_digest_without_who_am_i() {
     let server = start_server().await;
-    let client = connect_queue_owner(&server).await;
+    let client = connect_queue_owner(&server, false).await;
     JobQueue::<u32>::new(&client.zk, "/q")
         .put(&1)
         .await
@@ -424,7 +489,7 @@ async fn a_client_knows_its_digest_without_who_am_i() {
 #[tokio::test]
 async fn the_server_chooses_the_items_of_a_protected_queue() {
     let server = start_server().await;
-    let client = connect_queue_owner(&server).await;
+    let client = connect_queue_owner(&server, true).await;
     let queue = Queue::new(&client.zk, "/q");
     queue.put_all(["item"; 50]).await.unwrap();
     or_timeout(queue.items().next()).await.unwrap().unwrap();
@@ -432,4 +497,25 @@ async fn the_server_chooses_the_items_of_a_protected_queue() {
     delivery.unwrap().unwrap().ack().await.unwrap();
     let lists = [OpCode::GET_CHILDREN, OpCode::GET_CHILDREN2, OpCode::PAGE];
     assert_eq!(lists.map(|op| client.count_requests(op)), [0; 3]);
+}
+
+#[tokio::test]
+async fn the_server_chooses_the_items_again_after_their_acl_has_changed() {
+    let server = start_server().await;
+    let client = connect_queue_owner(&server, true).await;
+    let (zk, queue) = (&client.zk, Queue::new(&client.zk, "/r"));
+    zk.ensure("/r").await.unwrap();
+    let creator = Acl::new(Perms::ALL, Id::new("auth", ""));
+    for acl in [only_loopback(), vec![creator]] {
+        zk.set_acl("/r", acl).await.unwrap();
+        queue.put_all(["item"; 2]).await.unwrap();
+        or_timeout(queue.items().next()).await.unwrap().unwrap();
+        let reads = client.count_requests(OpCode::GET_ACL);
+        or_timeout(queue.items().next()).await.unwrap().unwrap();
+        assert_eq!(
+            client.count_requests(OpCode::GET_ACL),
+            reads,
+            "a listed item"
+        );
+    }
 }

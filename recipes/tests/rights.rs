@@ -20,7 +20,22 @@ const FIRST_ITEM: &str = "/q/queue-0000000000";
 
 /// Returns a client, and the entry that gives these permissions to its user.
 pub(crate) async fn connect_user(server: &TestServer, name: &str, perms: Perms) -> (Client, Acl) {
+    connect_user_with(server, name, perms, true).await
+}
+
+/// Like [`connect_user`], but the client copies each ACL itself, as with Apache's server.
+pub(crate) async fn connect_copier(server: &TestServer, name: &str, perms: Perms) -> (Client, Acl) {
+    connect_user_with(server, name, perms, false).await
+}
+
+pub(crate) async fn connect_user_with(
+    server: &TestServer,
+    name: &str,
+    perms: Perms,
+    has_extensions: bool,
+) -> (Client, Acl) {
     let builder = client_builder().servers(server.connect_string());
+    let builder = builder.extensions(has_extensions);
     let builder = builder.auth("digest", format!("{name}:secret"));
     let zk = builder.connect().await.unwrap();
     let create = zk.create(format!("/{name}"), "");
@@ -52,8 +67,8 @@ async fn a_staged_value_reaches_the_readers_whatever_the_default_acl_is() {
 #[tokio::test]
 async fn publishers_without_admin_keep_revisions_private_and_stage_only_for_known_readers() {
     let (server, anonymous) = start_with_client().await;
-    let (one, first) = connect_user(&server, "one", WITHOUT_ADMIN).await;
-    let (two, second) = connect_user(&server, "two", WITHOUT_ADMIN).await;
+    let (one, first) = connect_copier(&server, "one", WITHOUT_ADMIN).await;
+    let (two, second) = connect_copier(&server, "two", WITHOUT_ADMIN).await;
     let acl = [first, second];
     one.create("/c", "").acl(acl.clone()).await.unwrap();
     let store = ConfigStore::new(&one, "/c");
@@ -104,8 +119,8 @@ async fn a_value_needs_only_read_and_write_even_if_it_has_had_children() {
 #[tokio::test]
 async fn a_directory_with_an_unknown_user_needs_a_chosen_acl() {
     let (server, anonymous) = start_with_client().await;
-    let (zk, own) = connect_user(&server, "app", WITHOUT_ADMIN).await;
-    let (_, other) = connect_user(&server, "other", WITHOUT_ADMIN).await;
+    let (zk, own) = connect_copier(&server, "app", WITHOUT_ADMIN).await;
+    let (_, other) = connect_copier(&server, "other", WITHOUT_ADMIN).await;
     zk.create("/alone", "").acl([own.clone()]).await.unwrap();
     let semaphore = Semaphore::new(&zk, "/alone", 2);
     let log = record_warnings(async { drop(semaphore.acquire().await.unwrap()) }).await;
@@ -226,7 +241,7 @@ async fn an_item_that_is_put_back_keeps_its_readers() {
 #[tokio::test]
 async fn the_second_login_of_a_publisher_gets_no_copy_of_the_value() {
     let server = start_server().await;
-    let (zk, own) = connect_user(&server, "one", WITHOUT_ADMIN).await;
+    let (zk, own) = connect_copier(&server, "one", WITHOUT_ADMIN).await;
     zk.create("/c", "").acl([own]).await.unwrap();
     zk.add_auth("digest", "shared:secret").await.unwrap();
     let store = ConfigStore::new(&zk, "/c");
@@ -238,8 +253,8 @@ async fn the_second_login_of_a_publisher_gets_no_copy_of_the_value() {
 #[tokio::test]
 async fn a_rollout_begins_again_only_if_its_acl_does_not_fit() {
     let (server, anonymous) = start_with_client().await;
-    let (one, first) = connect_user(&server, "one", WITHOUT_ADMIN).await;
-    let (two, second) = connect_user(&server, "two", Perms::ALL).await;
+    let (one, first) = connect_copier(&server, "one", WITHOUT_ADMIN).await;
+    let (two, second) = connect_copier(&server, "two", Perms::ALL).await;
     let public = Acl::new(Perms::READ, Id::anyone());
     let acl = [first, second.clone(), public];
     one.create("/c", "").acl(acl).await.unwrap();

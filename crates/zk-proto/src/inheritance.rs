@@ -123,6 +123,15 @@ pub struct Inheritance<'a> {
     pub withholds_write: bool,
 }
 
+/// The result of the rule.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum InheritedAcl {
+    /// The source protects nothing, so the znode gets the [default ACL](Inheritance::default_acl).
+    Default(Vec<Acl>),
+    /// A copy of the source's ACL, with the permissions that the users of the recipe need.
+    Copy(Vec<Acl>),
+}
+
 impl<'a> Inheritance<'a> {
     /// Returns `None` for an ordinary ACL, and for an unknown role.
     #[must_use]
@@ -163,14 +172,29 @@ impl<'a> Inheritance<'a> {
             (_, _, None) => false,
             (_, None, Some(parent)) => is_open(parent),
             (_, Some(source), Some(parent)) => {
-                !is_open(source) && (is_open(parent) || has_further_readers(parent, source))
+                // A path without a reader only keeps tenants apart.
+                let is_protected = !is_open(source) && source.iter().any(is_reader);
+                is_protected && (is_open(parent) || has_further_readers(parent, source))
             }
         }
     }
 
-    /// Whether the znode gets the [default ACL](Self::default_acl) instead of a copy of `acl`.
+    /// Applies the rule to the deciding ACL. Returns `None` if the client may not read that ACL, or
+    /// if nobody could read the new znode.
     #[must_use]
-    pub fn is_exempt(&self, acl: &[Acl]) -> bool {
+    pub fn follow(&self, acl: Option<&[Acl]>) -> Option<InheritedAcl> {
+        let acl = acl?;
+        if self.is_exempt(acl) {
+            return Some(InheritedAcl::Default(self.default_acl()));
+        }
+        let extend = |entry: &Acl| Acl::new(self.role.extend_perms(entry.perms), entry.id.clone());
+        let copy = self.restrict(acl.iter().map(extend).collect());
+        let is_usable = self.role.source() == AclSource::Original || copy.iter().any(is_reader);
+        is_usable.then_some(InheritedAcl::Copy(copy))
+    }
+
+    /// Whether the znode gets the default ACL instead of a copy of `acl`.
+    fn is_exempt(&self, acl: &[Acl]) -> bool {
         // Any client could have created such a znode first, with any ACL.
         let is_free = |perms| public_perms(acl).contains(perms);
         match self.role {
@@ -192,13 +216,6 @@ impl<'a> Inheritance<'a> {
             acl.push(Acl::open());
         }
         self.restrict(acl)
-    }
-
-    /// Copies `acl`, with the permissions that the users of the recipe need.
-    #[must_use]
-    pub fn copy(&self, acl: &[Acl]) -> Vec<Acl> {
-        let extend = |entry: &Acl| Acl::new(self.role.extend_perms(entry.perms), entry.id.clone());
-        self.restrict(acl.iter().map(extend).collect())
     }
 
     fn restrict(&self, acl: Vec<Acl>) -> Vec<Acl> {
@@ -232,12 +249,18 @@ pub fn is_open(acl: &[Acl]) -> bool {
 
 /// Whether `acl` lets a user read that `other` does not.
 fn has_further_readers(acl: &[Acl], other: &[Acl]) -> bool {
-    let is_reader = |entry: &&Acl| entry.perms.contains(Perms::READ);
     let may_read_other = |entry: &Acl| {
-        let mut readers = other.iter().filter(is_reader);
+        let mut readers = other.iter().filter(|entry| is_reader(entry));
         readers.any(|reader| reader.id.is_anyone() || reader.id.is_same_user(&entry.id))
     };
-    acl != other && !acl.iter().filter(is_reader).all(may_read_other)
+    acl != other
+        && acl
+            .iter()
+            .any(|entry| is_reader(entry) && !may_read_other(entry))
+}
+
+fn is_reader(entry: &Acl) -> bool {
+    entry.perms.contains(Perms::READ)
 }
 
 /// All permissions that a recipe can need.

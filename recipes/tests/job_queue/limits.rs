@@ -223,7 +223,7 @@ async fn a_producer_with_a_chosen_acl_needs_only_the_right_to_create_jobs() {
 
 #[tokio::test]
 async fn an_operator_who_would_lock_out_the_workers_cannot_retry_a_job() {
-    let (_server, zk) = start_with_client().await;
+    let (server, zk) = start_with_client().await;
     let acl = [
         Acl::new(Perms::ALL, Id::new("digest", "worker:hash")),
         Acl::new(Perms::READ, Id::new("auth", "")),
@@ -233,9 +233,16 @@ async fn an_operator_who_would_lock_out_the_workers_cannot_retry_a_job() {
     let create = zk.create("/jobs/dead/1-a", r#"{"args":1}"#);
     create.acl(acl).await.unwrap();
 
-    let jobs = open_jobs(&zk, JobQueueOptions::default());
+    let (copier, _) = crate::rights::connect_copier(&server, "operator", Perms::READ).await;
+    let jobs = open_jobs(&copier, JobQueueOptions::default());
     let dead = read_only_job(&jobs, JobState::Dead).await;
     let error = jobs.retry(dead.id).await.unwrap_err();
     assert!(error.to_string().contains("permission ADMIN"), "{error}");
     assert_eq!(read_counts(&jobs).await, [0, 0, 0, 1]);
+
+    // Our server copies the hash of the workers.
+    let jobs = open_jobs(&zk, JobQueueOptions::default());
+    assert!(jobs.retry(dead.id).await.unwrap());
+    let (acl, _) = zk.get_acl("/jobs/ready/qn-0000000000").await.unwrap();
+    assert_eq!(acl[0], Acl::new(Perms::ALL, Id::new("digest", "worker:x")));
 }

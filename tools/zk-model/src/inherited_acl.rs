@@ -1,6 +1,6 @@
 //! The ACL of a znode that a recipe creates. The clients of the model have no logins.
 
-use zk_proto::inheritance::{AclSource, Inheritance};
+use zk_proto::inheritance::{AclSource, Inheritance, InheritedAcl};
 use zk_proto::{Acl, ErrorCode, Perms};
 
 use super::write::TxnDraft;
@@ -29,10 +29,8 @@ impl TxnDraft<'_> {
             true => source,
             false => parent,
         };
-        let deciding = deciding.ok_or(ErrorCode::INVALID_ACL)?;
-        Ok(match inheritance.is_exempt(deciding) {
-            true => inheritance.default_acl(),
-            false => inheritance.copy(deciding),
-        })
+        match inheritance.follow(deciding).ok_or(ErrorCode::INVALID_ACL)? {
+            InheritedAcl::Default(acl) | InheritedAcl::Copy(acl) => Ok(acl),
+        }
     }
 }

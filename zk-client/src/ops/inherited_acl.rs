@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use zk_proto::inheritance::{AclRole, AclSource, Inheritance, USER_PERMS};
+use zk_proto::inheritance::{AclRole, AclSource, Inheritance, InheritedAcl, USER_PERMS};
 use zk_proto::path::parent_of;
 use zk_proto::{Acl, ErrorCode, Id, MultiOp, MultiResult, OpCode, Perms, Request, Response};
 
@@ -24,7 +24,8 @@ pub(super) fn send<T: Send + 'static>(
     convert: ConvertResponseFn<T>,
 ) -> Pending<T> {
     let deadline = Deadline::after(outgoing.timeout.or(zk.timeout()));
-    let first_reply = (!zk.session().info().lacks_extensions()).then(|| {
+    let lacks_extensions = zk.session().info().lacks_extensions();
+    let first_reply = (!lacks_extensions || has_extended_op(&outgoing.request)).then(|| {
         let mut first = OutgoingRequest::new(outgoing.request.clone(), outgoing.timeout);
         first.has_recovery = outgoing.has_recovery;
         first.send_unchanged(zk.clone(), on_overload, |_, response| Some(response))
@@ -58,13 +59,19 @@ fn is_refusal(request: &Request, reply: std::result::Result<&Response, &Error>) 
         }
         (_, Ok(_)) => false,
         (_, Err(error)) => {
-            let is_refused = matches!(
-                error.kind(),
-                ErrorKind::Unimplemented | ErrorKind::InvalidAcl
-            );
+            let is_refused = match error.kind() {
+                ErrorKind::Unimplemented => !has_extended_op(request),
+                kind => *kind == ErrorKind::InvalidAcl,
+            };
             is_refused && error.outcome() == Outcome::NotApplied
         }
     }
+}
+
+/// Apache's server refuses such a request whatever its ACLs are.
+fn has_extended_op(request: &Request) -> bool {
+    let is_extended = |op| matches!(op, &MultiOp::Extended(_));
+    matches!(request, Request::Multi(ops) if ops.iter().any(is_extended))
 }
 
 /// Replaces each inherited ACL of the request.
@@ -199,11 +206,11 @@ impl<'a> VisibleAcls<'a> {
         let prefers_source = inheritance.prefers_source(find(source)?, find(parent)?);
         let deciding = if prefers_source { source } else { parent };
 
-        let hint = match find(deciding)? {
+        let hint = match inheritance.follow(find(deciding)?) {
             None => UNREADABLE_ACL_HINT,
-            Some(acl) if inheritance.is_exempt(acl) => return Ok(inheritance.default_acl()),
-            Some(acl) => {
-                let copy = AclCopy::new(&inheritance.copy(acl), self.zk.acl(), &self.logins);
+            Some(InheritedAcl::Default(acl)) => return Ok(acl),
+            Some(InheritedAcl::Copy(acl)) => {
+                let copy = AclCopy::new(&acl, self.zk.acl(), &self.logins);
                 if copy.is_complete() {
                     return Ok(copy.entries);
                 }

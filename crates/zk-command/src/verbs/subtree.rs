@@ -8,9 +8,10 @@ use zk_client::__private::PIPELINE_DEPTH;
 use zk_client::ops::Visited;
 use zk_client::{ErrorKind, Handle, Outcome, Stat};
 use zk_proto::{Acl, WatcherType};
+use zk_recipes::__private::CLAIMS_SUFFIX;
 
 use super::partial_walk::{SkippedNodes, walk_past_refusals};
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, print_notice};
 use crate::output::{Printer, StatOutput, TextOrJson};
 use crate::session::CliSession;
 
@@ -88,8 +89,8 @@ pub(super) async fn set_acl(
         printed: Ok(()),
     };
     // An error at the top, or another version, ends the command before it changes the next znode.
-    if let Some(top) = walk.next().await {
-        progress.record(change(top).await)?;
+    if let Some(first) = walk.next().await {
+        progress.record(change(first).await)?;
     }
     let sets_in_flight = if version.is_some() { 1 } else { PIPELINE_DEPTH };
     let has_failed = AtomicBool::new(false);
@@ -101,7 +102,25 @@ pub(super) async fn set_acl(
         result = result.and(progress.record(change));
         has_failed.store(result.is_err(), Ordering::Relaxed);
     }
-    progress.finish(result)
+    progress.finish(result)?;
+    warn_about_claims(zk, out, top, acl).await;
+    Ok(())
+}
+
+/// A queue keeps its claims beside its path. That znode can also be somebody else's, so it stays.
+async fn warn_about_claims(zk: &Handle, out: Printer, top: &str, acl: &[Acl]) {
+    let claims = format!("{top}{CLAIMS_SUFFIX}");
+    let has_other_acl = match zk.get_acl(&claims).await {
+        Ok((found, _)) => found != acl,
+        Err(error) => error.kind() == ErrorKind::NoAuth,
+    };
+    if has_other_acl {
+        let warning = format_args!(
+            "warning: {claims} keeps its ACL; if {top} is a queue, its consumers need that \
+             directory, so change it too"
+        );
+        print_notice(out.is_json(), warning);
+    }
 }
 
 /// What `setAcl -R` has done so far.

@@ -14,7 +14,7 @@ async fn a_put_that_cannot_copy_the_acl_needs_a_default_acl() {
     run_zk(&server, &format!("create /jobs x {acl}"))
         .await
         .assert_exit(0, "");
-    let put = "--auth digest:bob:pw jobs put /jobs 1";
+    let put = "--no-extensions --auth digest:bob:pw jobs put /jobs 1";
     let refused = run_zk(&server, put).await;
     refused.assert_exit(1, "--default-acl");
     run_zk(&server, &format!("{put} --default-acl {acl}"))

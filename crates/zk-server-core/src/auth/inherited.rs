@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use zk_proto::inheritance::Inheritance;
+use zk_proto::inheritance::{Inheritance, InheritedAcl};
 use zk_proto::{Acl, Perms};
 
 use super::{AccessPolicy, AuthError, Identities, PERMS_BYTES, id_bytes};
@@ -46,11 +46,10 @@ impl AccessPolicy {
         } else {
             parent
         };
-        let acl = deciding.ok_or(AuthError::Invalid)?;
-        if inheritance.is_exempt(acl) {
-            return self.resolve_acl(who, inheritance.default_acl());
+        match inheritance.follow(deciding).ok_or(AuthError::Invalid)? {
+            InheritedAcl::Default(acl) => self.resolve_acl(who, acl),
+            InheritedAcl::Copy(acl) => Ok(acl),
         }
-        Ok(inheritance.copy(acl))
     }
 }
 

@@ -7,6 +7,7 @@ mod ensemble;
 mod expensive_requests;
 mod extensions;
 mod full_tree;
+mod inheritance;
 mod long_txns;
 mod model;
 mod order;
