@@ -24,6 +24,7 @@ use zk_proto::path::parent_of;
 use zk_proto::{OpCode, Stat, Zxid};
 
 use super::create::{Create, Created, PreparedCreate, convert_create_reply};
+use super::inherited_acl::is_refusal;
 use super::listing::DirectorySearch;
 use super::owned::{DeleteOnDrop, OwnedNode};
 use super::parents::{EarlyDirectory, MissingParents};
@@ -79,6 +80,8 @@ struct CreateLoop {
     uuid: Option<Uuid>,
     /// Whether a reply was lost, so that there may be several znodes with this UUID.
     has_lost_reply: bool,
+    /// Whether the last request has left an inherited ACL to the server.
+    has_sent_inheritance: bool,
     /// Armed while a protected znode may exist.
     delete_on_drop: DeleteOnDrop,
     retry: Retry,
@@ -97,6 +100,7 @@ impl CreateLoop {
             txn,
             session,
             has_lost_reply: false,
+            has_sent_inheritance: false,
             requested_length: 0,
         }
     }
@@ -115,6 +119,7 @@ impl CreateLoop {
     /// earlier requests, so the deletion sees the znode.
     fn send(&mut self, on_overload: OverloadPolicy) -> Result<Pending<NewNode>> {
         let prepared = self.create.prepare(self.uuid.as_ref())?;
+        let is_first_attempt = self.requested_length == 0;
         self.requested_length = prepared.path().len();
         if self.uuid.is_some() {
             let path = prepared.path().to_owned();
@@ -130,7 +135,14 @@ impl CreateLoop {
             None => {
                 let mut outgoing = prepared.into_request(self.retry.deadline.remaining());
                 outgoing.has_recovery = self.uuid.is_some() && self.is_safe_to_recreate();
-                outgoing.send_once(self.handle().clone(), on_overload, convert_create_reply)
+                // The usual case needs no copy of the request for a second attempt.
+                let zk = self.handle().clone();
+                self.has_sent_inheritance = is_first_attempt && outgoing.request.inherits_acl();
+                if is_first_attempt {
+                    outgoing.send_unchanged(zk, on_overload, convert_create_reply)
+                } else {
+                    outgoing.send_once(zk, on_overload, convert_create_reply)
+                }
             }
         })
     }
@@ -158,6 +170,8 @@ impl CreateLoop {
                 self.delete_on_drop.disarm();
                 if self.is_parent_missing(&error) {
                     missing_parents.create(&self.create, error).await?;
+                } else if self.has_sent_inheritance && is_refusal(&error) {
+                    // The next attempt can copy the ACL itself.
                 } else if self.create.handle.is_retry_enabled() {
                     self.retry.back_off_after(error).await?;
                 } else {

@@ -15,32 +15,45 @@ use super::retry::Deadline;
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::Handle;
 
-/// Without the extensions, the request gets its position in the session's order only when the
-/// caller polls the future.
+/// Lets the server copy the ACL if it can.
 pub(super) fn send<T: Send + 'static>(
     mut outgoing: OutgoingRequest,
     zk: Handle,
     on_overload: OverloadPolicy,
     convert: ConvertResponseFn<T>,
 ) -> Pending<T> {
+    if zk.session().info().lacks_extensions() && !has_extended_op(&outgoing.request) {
+        return send_resolved(outgoing, zk, convert);
+    }
     let deadline = Deadline::after(outgoing.timeout.or(zk.timeout()));
-    let lacks_extensions = zk.session().info().lacks_extensions();
-    let first_reply = (!lacks_extensions || has_extended_op(&outgoing.request)).then(|| {
-        let mut first = OutgoingRequest::new(outgoing.request.clone(), outgoing.timeout);
-        first.has_recovery = outgoing.has_recovery;
-        first.send_unchanged(zk.clone(), on_overload, |_, response| Some(response))
-    });
+    let mut first = OutgoingRequest::new(outgoing.request.clone(), outgoing.timeout);
+    first.has_recovery = outgoing.has_recovery;
+    let reply = first.send_unchanged(zk.clone(), on_overload, |_, response| Some(response));
     Pending::from_future(async move {
-        if let Some(reply) = first_reply {
-            let reply = reply.await_reply().await;
-            if !is_refusal(&outgoing.request, reply.as_ref().map(|reply| &reply.0)) {
+        match reply.await_reply().await {
+            Err(error) if is_refusal(&error) && !has_extended_op(&outgoing.request) => {}
+            Ok((response, _)) if has_refusal(&outgoing.request, &response) => {}
+            reply => {
                 let (response, zxid) = reply?;
-                let value = convert(&zk, response);
-                return Ok((value.expect("the reply fits its request"), zxid));
+                let value = convert(&zk, response).expect("the reply fits its request");
+                return Ok((value, zxid));
             }
         }
-        // The reads are a large future, which most calls do not need.
-        let resolved = Box::pin(resolve_request(&zk, &mut outgoing.request));
+        outgoing.timeout = deadline.remaining();
+        send_resolved(outgoing, zk, convert).await_reply().await
+    })
+}
+
+/// Reads the ACLs, and then sends an ordinary write. That gets its position in the session's order
+/// only when the caller polls the future.
+fn send_resolved<T: Send + 'static>(
+    mut outgoing: OutgoingRequest,
+    zk: Handle,
+    convert: ConvertResponseFn<T>,
+) -> Pending<T> {
+    let deadline = Deadline::after(outgoing.timeout.or(zk.timeout()));
+    Pending::from_future(async move {
+        let resolved = resolve_request(&zk, &mut outgoing.request);
         let resolved = deadline.run_with_timeout(resolved).await;
         resolved.ok_or_else(|| outgoing.unsent_error(&zk, ErrorKind::Timeout))??;
         outgoing.timeout = deadline.remaining();
@@ -50,22 +63,21 @@ pub(super) fn send<T: Send + 'static>(
 }
 
 /// Whether the server lacks the scheme, or does not copy this ACL for this client.
-fn is_refusal(request: &Request, reply: std::result::Result<&Response, &Error>) -> bool {
-    match (request, reply) {
-        (Request::Multi(ops), Ok(Response::Multi(results))) => {
-            let is_invalid = |result| matches!(result, &MultiResult::Error(ErrorCode::INVALID_ACL));
-            let mut results = ops.iter().zip(results);
-            results.any(|(op, result)| is_invalid(result) && op.inheritance().is_some())
-        }
-        (_, Ok(_)) => false,
-        (_, Err(error)) => {
-            let is_refused = match error.kind() {
-                ErrorKind::Unimplemented => !has_extended_op(request),
-                kind => *kind == ErrorKind::InvalidAcl,
-            };
-            is_refused && error.outcome() == Outcome::NotApplied
-        }
-    }
+pub(super) fn is_refusal(error: &Error) -> bool {
+    matches!(
+        error.kind(),
+        ErrorKind::Unimplemented | ErrorKind::InvalidAcl
+    ) && error.outcome() == Outcome::NotApplied
+}
+
+/// Like [`is_refusal`], for the reply to a multi.
+fn has_refusal(request: &Request, response: &Response) -> bool {
+    let (Request::Multi(ops), Response::Multi(results)) = (request, response) else {
+        return false;
+    };
+    let is_invalid = |result| matches!(result, &MultiResult::Error(ErrorCode::INVALID_ACL));
+    let mut results = ops.iter().zip(results);
+    results.any(|(op, result)| is_invalid(result) && op.inheritance().is_some())
 }
 
 /// Apache's server refuses such a request whatever its ACLs are.
