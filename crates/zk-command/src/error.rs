@@ -10,6 +10,7 @@ use zk_proto::path::parent_of;
 use crate::output::{escape_json, escape_lines, stderr};
 use crate::session::CONFIG_PATH;
 use crate::shell::words::as_argument;
+use crate::verbs::dump::SYSTEM_PATH;
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -325,6 +326,11 @@ fn client_error_hint(error: &zk_client::Error) -> Option<String> {
              names the super user"
                 .to_owned()
         }
+        ErrorKind::NoAuth if is_system_change(error) => format!(
+            "a change in {SYSTEM_PATH} needs the permission a on /; if everybody has that, a quota \
+             needs it on the path that it limits; an ACL that is set there decides instead: zk \
+             getAcl {parent}; log in with --auth-file or addauth"
+        ),
         ErrorKind::NoAuth => {
             let advice =
                 format!("list who may do it: zk getAcl {path}; log in with --auth-file or addauth");
@@ -386,6 +392,13 @@ fn client_error_hint(error: &zk_client::Error) -> Option<String> {
         }
         _ => return None,
     })
+}
+
+fn is_system_change(error: &zk_client::Error) -> bool {
+    let op = error.op();
+    let rest = error.path().and_then(|path| path.strip_prefix(SYSTEM_PATH));
+    rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        && (is_create(op) || matches!(op, OpCode::DELETE | OpCode::SET_DATA | OpCode::SET_ACL))
 }
 
 fn is_create(op: OpCode) -> bool {

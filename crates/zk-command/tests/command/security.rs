@@ -213,3 +213,23 @@ async fn a_command_without_a_session_needs_no_file_of_logins() {
     let output = wait_for_output(zk.env("ZK_AUTH_FILE", "/nowhere").spawn().unwrap()).await;
     output.assert_exit(0, "");
 }
+
+#[tokio::test]
+async fn only_the_owner_of_a_path_changes_its_quota() {
+    let server = TestServer::start().await.unwrap();
+    for (line, code, message) in [
+        (
+            "--auth digest:a:b create /a x auth::cdrwa,world:anyone:r",
+            0,
+            "",
+        ),
+        ("setquota -n 1 /a", 1, "the path that it limits"),
+        ("--auth digest:a:b setquota -n 5 /a", 0, ""),
+        ("setquota -n 1 /a", 1, "the path that it limits"),
+        ("delquota /a", 1, "the path that it limits"),
+        ("listquota /a", 0, ""),
+        ("--auth digest:a:b delquota /a", 0, ""),
+    ] {
+        run_zk(&server, line).await.assert_exit(code, message);
+    }
+}

@@ -19,6 +19,7 @@ mod pending_children;
 mod quotas;
 mod remove_recursive;
 mod search_budget;
+mod system_tree;
 mod take;
 mod tree_growth;
 
@@ -46,6 +47,7 @@ use new_acl::DeletedAcls;
 use outstanding_changes::{OutstandingChanges, PendingNode};
 use quotas::OutstandingQuotas;
 use search_budget::SearchBudget;
+use system_tree::NodeChange;
 use tree_growth::{GrowthKind, NodeGrowth, TreeGrowth};
 
 /// Znodes that clients cannot delete.
@@ -403,6 +405,7 @@ impl PrepProcessor {
                 validate_path(&path)?;
                 let node = self.pending_node(context.tree, &path)?;
                 context.check_permission(&node.acl, Perms::WRITE)?;
+                self.authorize_system_change(context, &path, NodeChange::SetData)?;
                 let data_bytes = data.as_ref().map_or(0, bytes::Bytes::len);
                 context.check_quota_text(&path, data_bytes)?;
                 let bytes = size_change(node.data_bytes, data_bytes);
@@ -481,6 +484,7 @@ impl PrepProcessor {
         if matches!(self.ephemeral_owner(&parent), EphemeralOwner::Session(_)) {
             return Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS);
         }
+        self.authorize_system_change(context, &path, NodeChange::Create(&acl, mode))?;
         let data_bytes = data.as_ref().map_or(0, bytes::Bytes::len);
         context.check_quota_text(&path, data_bytes)?;
         let bytes = size_change(0, data_bytes);
@@ -598,6 +602,7 @@ impl PrepProcessor {
         if node.child_count > 0 {
             return Err(ErrorCode::NOT_EMPTY);
         }
+        self.authorize_system_change(context, &path, NodeChange::Delete(&node.acl))?;
         self.deleted_acls.record(&path, &node.acl);
         self.delete_nodes(context.tree, zxid, &[(&path, node)], parent_path, parent);
         Ok((OpCode::DELETE, Txn::Delete { path }))
@@ -647,6 +652,7 @@ impl PrepProcessor {
         let acl = self.resolve_acl(context, acl, &path)?;
         let node = self.pending_node(context.tree, &path)?;
         context.check_permission(&node.acl, Perms::ADMIN)?;
+        self.authorize_system_change(context, &path, NodeChange::SetAcl)?;
         let version = next_version(node.stat.aversion, version)?;
         let added_bytes = context.tree.acl_growth(&acl) + size::extras_growth(&node.stat);
         let bytes = size_change(0, added_bytes);

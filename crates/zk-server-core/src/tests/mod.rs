@@ -19,6 +19,7 @@ mod sessions;
 mod short_memory;
 mod snapshots;
 mod standalone;
+mod system_tree;
 mod watches;
 mod writes;
 

@@ -69,7 +69,8 @@ pub(super) fn check_root_acl(examination: &EnsembleExamination, outcome: &mut Ch
     {
         let servers = outcome.read_all(survey, serves_unauthenticated);
         if servers.iter().any(|&(_, is_open)| is_open) {
-            let found = "the ACL of / lets everybody who reaches a client port change it";
+            let found = "the ACL of / lets everybody who reaches a client port change it, and so \
+                         take control of all quotas";
             let advice = "Restrict it with zk setAcl, or require a certificate or SASL.";
             outcome.add(Warning, found, advice);
         }
