@@ -8,7 +8,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody as _, to_bytes};
@@ -55,9 +55,10 @@ pub(crate) struct HttpConnection {
     pub(crate) dialled: IpAddr,
     /// The certificates that the client has shown, and that this port trusts.
     pub(crate) chain: Vec<CertificateDer<'static>>,
-    /// The subject, if the secure client port would accept `chain`. Only the first request verifies
-    /// the chain, because that costs far more than a request costs its sender.
-    pub(crate) client_subject: OnceLock<Option<String>>,
+    /// The subject, if the secure client port would accept `chain`, after the generation of that
+    /// port's stores. Only the first request of each generation verifies the chain, because that
+    /// costs far more than a request costs its sender.
+    pub(crate) client_subject: Mutex<Option<(u64, Option<String>)>>,
 }
 
 /// Answers the requests that arrive at `listener`. Closes a connection if the client sends no
@@ -90,7 +91,7 @@ pub(crate) async fn serve(
                     listening: listening?.ip(),
                     dialled: stream.socket().local_addr()?.ip().to_canonical(),
                     chain: stream.peer_chain().into(),
-                    client_subject: OnceLock::new(),
+                    client_subject: Mutex::default(),
                 });
                 let served = serve_connection(
                     stream,

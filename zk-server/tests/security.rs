@@ -6,18 +6,20 @@ use std::path::Path;
 use std::time::Duration;
 
 use tempfile::{TempDir, tempdir};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use zk_client::{
     Acl, Client, ClientBuilder, ClientLogin, ErrorCode, ErrorKind, Id, Perms, TlsConfig,
 };
 use zk_proto::quorum::{FromLearner, InitialMessage, InitialMessageFormat};
-use zk_proto::{OpCode, Record as _, RequestHeader, ServerId, Xid, Zxid, write_frame};
-use zk_server::{Config, RunningServer, Server, ServerError, describe_security, query_role};
+use zk_proto::{OpCode, Record, RequestHeader, ServerId, Xid, Zxid, write_frame};
+use zk_server::{
+    Config, RunningServer, Server, ServerError, ServerStatus, describe_security, query_role,
+};
 use zk_testkit::Ensemble;
 use zk_testkit::raw::AsyncRawClient;
-use zk_tls::TlsContext;
+use zk_tls::{TlsContext, TlsStream};
 
 use crate::common::secured::{
     ADMIN_LINES, SASL_LINES, TLS_LINES, exchange, golden, http_get, parse_config, tls,
@@ -205,7 +207,7 @@ async fn the_server_reloads_its_stores_and_keeps_them_while_a_file_is_broken() {
     })
     .await;
     let old = secure.clone().java_tls(tls(Some("client.pem")));
-    let connected = old.clone().connect().await.unwrap();
+    old.clone().connect().await.unwrap();
     fs::copy(golden("other-ca.pem"), &ca).unwrap();
     wait_until("a reload", async || shows("tls_reload_failed\t0").await).await;
     assert_eq!(
@@ -215,7 +217,112 @@ async fn the_server_reloads_its_stores_and_keeps_them_while_a_file_is_broken() {
         1
     );
     assert_contains(&refusal(old).await, "unknown CA");
-    connected.get("/").await.unwrap();
+}
+
+/// Sends a request for the headers of `path`. Returns them, or nothing if the server has closed.
+async fn request_head(stream: &mut BufReader<TlsStream<TcpStream>>, path: &str) -> String {
+    let request = format!("HEAD {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
+    let mut head = String::new();
+    if stream.write_all(request.as_bytes()).await.is_ok() && stream.flush().await.is_ok() {
+        while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.unwrap_or(0) > 0 {}
+    }
+    head
+}
+
+async fn connect_with(key_store: &str, address: SocketAddr) -> BufReader<TlsStream<TcpStream>> {
+    let context = TlsContext::load(tls(Some(key_store))).unwrap();
+    let socket = TcpStream::connect(address).await.unwrap();
+    BufReader::new(context.connect("localhost", socket).await.unwrap())
+}
+
+fn write_trust_store(path: &Path, names: &[&str]) {
+    let contents = names.iter().map(|name| fs::read(golden(name)).unwrap());
+    let draft = path.with_extension("new");
+    fs::write(&draft, contents.collect::<Vec<_>>().concat()).unwrap();
+    fs::rename(draft, path).unwrap();
+}
+
+#[tokio::test]
+async fn a_reload_closes_the_client_and_admin_connections_of_a_removed_ca_and_no_others() {
+    let files = tempdir().unwrap();
+    let cas = files.path().join("cas.pem");
+    write_trust_store(&cas, &["ca.pem", "other-ca.pem"]);
+    let lines = format!(
+        "{TLS_LINES} {ADMIN_LINES} admin.forceHttps=true admin.needClientAuth=true \
+         admin.idleTimeout=600000 maxSessionTimeout=600000 \
+         ssl.trustStore.location={0} ssl.quorum.trustStore.location={0}",
+        cas.display()
+    );
+    let (_dir, server) = try_start(&lines).await.unwrap();
+    let mut connections = Vec::new();
+    for key_store in ["other-client.pem", "client.pem"] {
+        let mut session = connect_with(key_store, server.secure_addr().unwrap()).await;
+        let mut request = connect_request();
+        request.timeout_ms = 600_000;
+        exchange_frame(&mut session, &request).await;
+        let mut admin = connect_with(key_store, server.admin_addr().unwrap()).await;
+        assert_contains(
+            &request_head(&mut admin, "/commands/ruok").await,
+            "HTTP/1.1",
+        );
+        connections.push([session, admin]);
+    }
+    write_trust_store(&cas, &["ca.pem"]);
+    let [removed, [mut session, mut admin]] = connections.try_into().unwrap();
+    for mut stream in removed {
+        let read = timeout(WAIT_MAX, stream.read_u8()).await;
+        read.expect("the server closes an idle connection")
+            .unwrap_err();
+    }
+    let ping = RequestHeader {
+        xid: Xid::PING,
+        op: OpCode::PING,
+    };
+    exchange_frame(&mut session, &ping).await;
+    assert_contains(
+        &request_head(&mut admin, "/commands/ruok").await,
+        "HTTP/1.1",
+    );
+}
+
+async fn exchange_frame(stream: &mut BufReader<TlsStream<TcpStream>>, record: &impl Record) {
+    let mut frame = bytes::BytesMut::new();
+    write_frame(&mut frame, |out| record.encode(out));
+    stream.write_all(&frame).await.unwrap();
+    stream.flush().await.unwrap();
+    let mut answer = vec![0; stream.read_u32().await.unwrap() as usize];
+    stream.read_exact(&mut answer).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_reload_ends_the_links_of_a_member_whose_ca_is_removed() {
+    let files = tempdir().unwrap();
+    let cas = files.path().join("cas.pem");
+    write_trust_store(&cas, &["ca.pem", "other-ca.pem"]);
+    let mut ensemble = Ensemble::builder(3).secured().build().await.unwrap();
+    for id in ensemble.ids() {
+        let key_store = if id == 2 {
+            "by-other-ca.pem"
+        } else {
+            "server.pem"
+        };
+        let lines = format!(
+            "clientPort=0 {ADMIN_LINES} ssl.quorum.keyStore.location=@{key_store} \
+             ssl.quorum.trustStore.location={}",
+            cas.display()
+        );
+        let member = ensemble.member(id);
+        member.config_mut().quorum.tls = parse_config(Path::new("/data"), &lines).quorum.tls;
+        member.start().await.unwrap();
+    }
+    wait_for_status(&ensemble[2], |status| status.is_serving).await;
+    write_trust_store(&cas, &["ca.pem"]);
+    wait_for_status(&ensemble[2], |status| status.leader.is_none()).await;
+    for id in [1, 3] {
+        let has_other_leader =
+            |status: &ServerStatus| status.is_serving && status.leader != Some(ServerId(2));
+        wait_for_status(&ensemble[id], has_other_leader).await;
+    }
 }
 
 #[tokio::test]
@@ -399,9 +506,9 @@ async fn an_admin_command_accepts_the_certificate_of_an_administrator() {
     }
 }
 
-/// A second verification would use the new trust store, and fail.
+/// The admin port has another trust store, so its connection stays.
 #[tokio::test]
-async fn an_http_port_verifies_a_certificate_once_for_each_connection() {
+async fn an_http_connection_loses_the_identity_that_the_client_port_no_longer_trusts() {
     let files = tempdir().unwrap();
     let ca = files.path().join("ca.pem");
     fs::copy(golden("ca.pem"), &ca).unwrap();
@@ -413,28 +520,15 @@ async fn an_http_port_verifies_a_certificate_once_for_each_connection() {
     let (_dir, server) = try_start(&lines).await.unwrap();
     let admin = server.admin_addr().unwrap();
     let path = "/console/api/me";
-    let client_tls = tls(Some("client.pem"));
-    let context = TlsContext::load(client_tls.clone()).unwrap();
-    let socket = TcpStream::connect(admin).await.unwrap();
-    let mut stream = BufReader::new(context.connect("localhost", socket).await.unwrap());
-    let mut read_status = async || {
-        let request = format!("HEAD {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
-        stream.write_all(request.as_bytes()).await.unwrap();
-        stream.flush().await.unwrap();
-        let mut head = String::new();
-        while !head.ends_with("\r\n\r\n") {
-            assert_ne!(stream.read_line(&mut head).await.unwrap(), 0, "{head}");
-        }
-        head
-    };
-    assert_contains(&read_status().await, " 200 OK");
+    let mut stream = connect_with("client.pem", admin).await;
+    assert_contains(&request_head(&mut stream, path).await, " 200 OK");
     fs::copy(golden("other-ca.pem"), &ca).unwrap();
     wait_until("a reload", async || {
-        let answer = http_get(admin, Some(client_tls.clone()), path, "A: b").await;
+        let answer = http_get(admin, Some(tls(Some("client.pem"))), path, "A: b").await;
         answer.contains("clients need a certificate")
     })
     .await;
-    assert_contains(&read_status().await, " 200 OK");
+    assert_contains(&request_head(&mut stream, path).await, "HTTP/1.1 40");
 }
 
 #[tokio::test]

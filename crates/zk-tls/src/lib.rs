@@ -34,6 +34,7 @@ mod pem_files;
 mod protocols;
 mod provider;
 mod stream;
+mod trust_flag;
 
 pub use certificate_info::CertificateInfo;
 pub use client::ClientTls;
@@ -44,5 +45,5 @@ pub use generate::GeneratedFiles;
 pub use java::TlsContext;
 pub use rustls;
 pub use rustls::pki_types::CertificateDer;
-pub use stream::MaybeTlsStream;
+pub use stream::{DistrustedPeer, MaybeTlsStream, TlsConnection};
 pub use tokio_rustls::TlsStream;

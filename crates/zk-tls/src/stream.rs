@@ -2,6 +2,7 @@
 
 use std::io::{self, IoSlice, Write as _};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use rustls::pki_types::CertificateDer;
@@ -10,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 use crate::CertificateInfo;
+use crate::trust_flag::{Direction, TrustFlag};
 
 /// A TCP connection with or without TLS. With TLS, written bytes may stay in a buffer of up to
 /// 64 KiB until the stream is flushed.
@@ -18,7 +20,25 @@ pub enum MaybeTlsStream {
     /// Plain text.
     Plain(TcpStream),
     /// TLS, after the handshake.
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsConnection>),
+}
+
+/// The TLS of a [`MaybeTlsStream`].
+#[derive(Debug)]
+pub struct TlsConnection {
+    stream: TlsStream<TcpStream>,
+    pub(crate) trust: Arc<TrustFlag>,
+}
+
+/// A certificate whose connections have ended, because the stores have changed.
+#[derive(Debug)]
+pub struct DistrustedPeer {
+    /// The subject of the certificate.
+    pub subject: String,
+    /// A text that completes a sentence that begins with "the certificate".
+    pub problem: String,
+    /// The number of its connections.
+    pub connections: usize,
 }
 
 impl MaybeTlsStream {
@@ -27,7 +47,7 @@ impl MaybeTlsStream {
     pub fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(stream) => stream,
-            Self::Tls(stream) => stream.get_ref().0,
+            Self::Tls(tls) => tls.stream.get_ref().0,
         }
     }
 
@@ -42,7 +62,7 @@ impl MaybeTlsStream {
     pub fn peer_chain(&self) -> &[CertificateDer<'static>] {
         match self {
             Self::Plain(_) => &[],
-            Self::Tls(stream) => stream.get_ref().1.peer_certificates().unwrap_or(&[]),
+            Self::Tls(tls) => tls.stream.get_ref().1.peer_certificates().unwrap_or(&[]),
         }
     }
 
@@ -58,10 +78,10 @@ impl MaybeTlsStream {
     /// # Errors
     /// If the connection has no TLS.
     pub fn queue_records(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let Self::Tls(stream) = self else {
+        let Self::Tls(tls) = self else {
             return Err(io::ErrorKind::Unsupported.into());
         };
-        match &mut **stream {
+        match &mut tls.stream {
             TlsStream::Client(stream) => stream.get_mut().1.writer().write(bytes),
             TlsStream::Server(stream) => stream.get_mut().1.writer().write(bytes),
         }
@@ -72,23 +92,32 @@ impl MaybeTlsStream {
     pub fn poll_read_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Plain(stream) => stream.poll_read_ready(context),
-            Self::Tls(stream) => Pin::new(&mut **stream).poll_fill_buf(context).map_ok(drop),
+            Self::Tls(tls) => tls
+                .trust
+                .poll_if_trusted(Direction::Read, context, |context| {
+                    Pin::new(&mut tls.stream)
+                        .poll_fill_buf(context)
+                        .map_ok(drop)
+                }),
         }
     }
 }
 
 impl From<TlsStream<TcpStream>> for MaybeTlsStream {
     fn from(stream: TlsStream<TcpStream>) -> Self {
-        Self::Tls(Box::new(stream))
+        let trust = Arc::default();
+        Self::Tls(Box::new(TlsConnection { stream, trust }))
     }
 }
 
 /// Calls a method of the inner stream.
 macro_rules! delegate {
-    ($self:ident.$method:ident($($argument:ident),*)) => {
+    ($direction:ident, $self:ident.$method:ident($context:ident $(, $argument:ident)*)) => {
         match $self.get_mut() {
-            Self::Plain(stream) => Pin::new(stream).$method($($argument),*),
-            Self::Tls(stream) => Pin::new(stream).$method($($argument),*),
+            Self::Plain(stream) => Pin::new(stream).$method($context $(, $argument)*),
+            Self::Tls(tls) => tls.trust.poll_if_trusted(Direction::$direction, $context, |context| {
+                Pin::new(&mut tls.stream).$method(context $(, $argument)*)
+            }),
         }
     };
 }
@@ -100,7 +129,7 @@ impl AsyncRead for MaybeTlsStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        delegate!(self.poll_read(context, buffer))
+        delegate!(Read, self.poll_read(context, buffer))
     }
 }
 
@@ -111,7 +140,7 @@ impl AsyncWrite for MaybeTlsStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        delegate!(self.poll_write(context, bytes))
+        delegate!(Write, self.poll_write(context, bytes))
     }
 
     #[inline]
@@ -120,7 +149,7 @@ impl AsyncWrite for MaybeTlsStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        delegate!(self.poll_write_vectored(context, slices))
+        delegate!(Write, self.poll_write_vectored(context, slices))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -129,10 +158,10 @@ impl AsyncWrite for MaybeTlsStream {
 
     #[inline]
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        delegate!(self.poll_flush(context))
+        delegate!(Write, self.poll_flush(context))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        delegate!(self.poll_shutdown(context))
+        delegate!(Write, self.poll_shutdown(context))
     }
 }

@@ -7,6 +7,7 @@ mod certificates;
 mod forged;
 mod handshakes;
 mod mutations;
+mod open_connections;
 mod pem_client;
 mod reload;
 mod stores;

@@ -14,6 +14,7 @@ use super::policy::{Action, Caller, Entrance, Refusal, accepts_login, authorize,
 use crate::clients::ConnectionHandle;
 use crate::context::ServerContext;
 use crate::http::HttpConnection;
+use crate::mutex::lock;
 use crate::security::check_client_certificate;
 
 /// The origin and the proofs of a request.
@@ -48,8 +49,7 @@ impl Credentials {
         let connection = request.extensions.get::<Arc<HttpConnection>>();
         let connection = connection.expect("http::serve adds it to each request");
         let peer = connection.peer.ip();
-        let verify = || client_subject(server, connection);
-        let subject = connection.client_subject.get_or_init(verify).clone();
+        let subject = cached_client_subject(server, connection);
         // The console's sessions do not use this header.
         let auth = parse_authorization(request).filter(|_| entrance != Entrance::Console);
         let has_digest = auth.as_ref().is_some_and(|auth| auth.scheme == "digest");
@@ -149,6 +149,14 @@ fn parse_authorization(request: &Parts) -> Option<Auth> {
         scheme: scheme.into(),
         auth: Bytes::copy_from_slice(proof.as_bytes()),
     })
+}
+
+fn cached_client_subject(server: &ServerContext, connection: &HttpConnection) -> Option<String> {
+    let generation = server.security.clients.as_ref()?.context.generation();
+    let mut cached = lock(&connection.client_subject);
+    cached.take_if(|(verified, _)| *verified != generation);
+    let verify = || (generation, client_subject(server, connection));
+    cached.get_or_insert_with(verify).1.clone()
 }
 
 /// Each HTTPS port has its own trust store. Ids in ACLs come only from that of the clients.

@@ -72,13 +72,12 @@ impl PeerContext {
         };
         let owner = SlotOwner::for_peer(stream.peer_addr()?.ip(), true);
         let name = host.to_owned();
-        let handshake = async move { context.connect(&name, stream).await };
+        let handshake = async move { context.connect_tracked(&name, stream).await };
         let handshake = self.security.peer_worker.run(&owner, handshake);
         let stream = timeout(AUTHENTICATION_TIMEOUT, handshake).await?;
-        let stream = stream.inspect_err(|error| {
+        stream.inspect_err(|error| {
             warn_limited!(host, %error, "the TLS handshake with another server has failed");
-        });
-        Ok(stream?.into())
+        })
     }
 
     /// Checks the login of an accepted connection, if there is one. `input` has the bytes that are

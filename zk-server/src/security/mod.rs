@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 use zk_sasl::{ClientLogin, NameRules, ServerLogin};
 use zk_tls::{CertificateInfo, ClientAuth, TlsConfig, TlsContext};
 
@@ -163,7 +163,7 @@ impl Security {
     }
 
     /// Compares the contents of the stores regularly. Kubernetes replaces them by a change of a
-    /// link, which a watch on their names would miss.
+    /// link, which a watch on their names would miss. Ends the connections of distrusted peers.
     pub(crate) async fn reload_forever(self: Arc<Self>) {
         while !self.contexts.is_empty() {
             sleep(RELOAD_INTERVAL).await;
@@ -185,6 +185,12 @@ impl Security {
                     is_stale = true;
                     error!(settings, %error, "cannot reload the TLS stores; keeping the old ones");
                 }
+            }
+            for peer in context.close_distrusted() {
+                warn!(
+                    settings, subject = ?peer.subject, connections = peer.connections,
+                    "closing connections, because their certificate {}", peer.problem
+                );
             }
         }
         self.has_stale_stores.store(is_stale, Relaxed);

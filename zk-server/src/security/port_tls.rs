@@ -73,16 +73,12 @@ impl PortTls {
         }
         let _slot = self.handshakes.take(Arc::clone(owner), 1);
         let (context, client_auth) = (Arc::clone(&self.context), self.client_auth);
-        let handshake = async move { context.accept(client_auth, stream).await };
-        let accepted = self
-            .worker
-            .run(owner, handshake)
-            .await
-            .inspect_err(|error| {
-                self.stats.failed_handshakes.fetch_add(1, Relaxed);
-                warn_limited!(peer = %owner.address, %error, "the TLS handshake has failed");
-            });
-        Ok(accepted?.into())
+        let handshake = async move { context.accept_tracked(client_auth, stream).await };
+        let accepted = self.worker.run(owner, handshake).await;
+        accepted.inspect_err(|error| {
+            self.stats.failed_handshakes.fetch_add(1, Relaxed);
+            warn_limited!(peer = %owner.address, %error, "the TLS handshake has failed");
+        })
     }
 }
 

@@ -11,17 +11,22 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy, sink};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsStream};
 
 use crate::error::describe_problem;
 use crate::files::FileContents;
+use crate::java::open_connections::OpenConnections;
 use crate::java::own_keys::OwnKeys;
 use crate::java::store::StoreEntries;
 use crate::java::verify::{ClientVerifier, PeerRole, RevocationList, ServerVerifier, TrustStore};
 use crate::protocols::{select_cipher_suites, versions_of};
 use crate::provider::built_in_or_installed_provider;
-use crate::{CertificateInfo, ClientAuth, StoreFile, TlsConfig, TlsError, explain, handshake};
+use crate::{
+    CertificateInfo, ClientAuth, DistrustedPeer, MaybeTlsStream, StoreFile, TlsConfig, TlsError,
+    explain, handshake,
+};
 
 /// How long a refused client has to read the alert that names the reason.
 const ALERT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,9 +40,12 @@ pub struct TlsContext {
     config: TlsConfig,
     provider: Arc<CryptoProvider>,
     stores: Mutex<Arc<LoadedStores>>,
+    connections: OpenConnections,
 }
 
 struct LoadedStores {
+    /// The number of reloads that have led to this content.
+    generation: u64,
     contents: FileContents,
     keys: Arc<OwnKeys>,
     trust_store: Arc<TrustStore>,
@@ -51,16 +59,17 @@ impl TlsContext {
     /// [`TlsError`] names the file, the setting or the missing provider, and the remedy.
     pub fn load(config: TlsConfig) -> Result<Self, TlsError> {
         let provider = select_cipher_suites(built_in_or_installed_provider()?, &config)?;
-        let stores = parse_files(&config, &provider, FileContents::read(&config)?)?;
+        let stores = parse_files(&config, &provider, FileContents::read(&config)?, 0)?;
         Ok(Self {
             provider: Arc::new(provider),
             stores: Mutex::new(Arc::new(stores)),
+            connections: OpenConnections::default(),
             config,
         })
     }
 
-    /// Reads the files again, and returns whether their content has changed. This blocks. Open
-    /// connections are not affected.
+    /// Reads the files again, and returns whether their content has changed. This blocks. Only
+    /// [`close_distrusted`](Self::close_distrusted) affects open connections.
     ///
     /// # Errors
     /// As [`load`](Self::load), and if an invalid own certificate would replace a valid one. The
@@ -70,7 +79,13 @@ impl TlsContext {
         if contents == self.stores().contents {
             return Ok(false);
         }
-        let stores = Arc::new(parse_files(&self.config, &self.provider, contents)?);
+        let generation = self.generation() + 1;
+        let stores = Arc::new(parse_files(
+            &self.config,
+            &self.provider,
+            contents,
+            generation,
+        )?);
         if let Some(store) = &self.config.key_store
             && self.stores().keys.has_valid_certificate()
             && !stores.keys.has_valid_certificate()
@@ -80,6 +95,55 @@ impl TlsContext {
         }
         *self.stores.lock().unwrap_or_else(PoisonError::into_inner) = stores;
         Ok(true)
+    }
+
+    /// The number of reloads that have found a change.
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.stores().generation
+    }
+
+    /// Ends the tracked connections whose peers the present files do not trust: their reads and
+    /// writes fail. A date that has passed since the handshake ends no connection. This blocks.
+    ///
+    /// Call it regularly. It also forgets closed connections, and a handshake that began before a
+    /// reload can end after it.
+    pub fn close_distrusted(&self) -> Vec<DistrustedPeer> {
+        let stores = self.stores();
+        self.connections
+            .close_distrusted(&stores.trust_store, stores.generation)
+    }
+
+    /// Like [`connect`](Self::connect), for a connection that
+    /// [`close_distrusted`](Self::close_distrusted) can end.
+    ///
+    /// # Errors
+    /// As [`connect`](Self::connect).
+    pub async fn connect_tracked(
+        &self,
+        host: &str,
+        stream: TcpStream,
+    ) -> io::Result<MaybeTlsStream> {
+        let generation = self.generation();
+        let stream = self.connect(host, stream).await?.into();
+        self.connections.add(&stream, PeerRole::Server, generation);
+        Ok(stream)
+    }
+
+    /// Like [`accept`](Self::accept), for a connection that
+    /// [`close_distrusted`](Self::close_distrusted) can end.
+    ///
+    /// # Errors
+    /// As [`accept`](Self::accept).
+    pub async fn accept_tracked(
+        &self,
+        client_auth: ClientAuth,
+        stream: TcpStream,
+    ) -> io::Result<MaybeTlsStream> {
+        let generation = self.generation();
+        let stream = self.accept(client_auth, stream).await?.into();
+        self.connections.add(&stream, PeerRole::Client, generation);
+        Ok(stream)
     }
 
     /// Makes a client's handshake with the server at `host`, which is a name or an address.
@@ -272,6 +336,7 @@ fn parse_files(
     config: &TlsConfig,
     provider: &CryptoProvider,
     contents: FileContents,
+    generation: u64,
 ) -> Result<LoadedStores, TlsError> {
     let keys = match &config.key_store {
         Some(store) => OwnKeys::new(parse_store(store, &contents)?, provider)
@@ -292,6 +357,7 @@ fn parse_files(
     };
     let revocation_lists = config.crl_file.as_ref().map(parse_lists).transpose()?;
     Ok(LoadedStores {
+        generation,
         contents,
         keys: Arc::new(keys),
         trust_store: Arc::new(TrustStore::new(trusted, revocation_lists.clone())),

@@ -9,7 +9,12 @@
 
 use std::io;
 
-use crate::{CertificateDer, CertificateInfo, ClientAuth, TlsConfig, TlsError, TlsStream};
+use tokio::net::TcpStream;
+
+use crate::{
+    CertificateDer, CertificateInfo, ClientAuth, DistrustedPeer, MaybeTlsStream, TlsConfig,
+    TlsError, TlsStream,
+};
 
 /// Has no values without the feature `java`.
 #[derive(Debug)]
@@ -22,6 +27,22 @@ impl TlsContext {
     }
 
     pub fn reload(&self) -> Result<bool, TlsError> {
+        match *self {}
+    }
+
+    pub fn generation(&self) -> u64 {
+        match *self {}
+    }
+
+    pub fn close_distrusted(&self) -> Vec<DistrustedPeer> {
+        match *self {}
+    }
+
+    pub async fn connect_tracked(&self, _: &str, _: TcpStream) -> io::Result<MaybeTlsStream> {
+        match *self {}
+    }
+
+    pub async fn accept_tracked(&self, _: ClientAuth, _: TcpStream) -> io::Result<MaybeTlsStream> {
         match *self {}
     }
 

@@ -8,6 +8,7 @@
 mod certificate;
 mod context;
 mod der;
+mod open_connections;
 mod own_keys;
 mod store;
 mod subject;

@@ -30,10 +30,18 @@ const INTERMEDIATES_MAX: usize = 10;
 const ISSUERS_MAX: usize = 24;
 
 /// The side of the connection that presents a certificate.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum PeerRole {
     Server,
     Client,
+}
+
+/// The times at which the parts of a check must be valid, in seconds since the Unix epoch.
+#[derive(Debug, Clone, Copy)]
+struct CheckTime {
+    certificates_s: i64,
+    /// `None` accepts revocation lists of any date.
+    lists_s: Option<i64>,
 }
 
 #[derive(Debug, Default)]
@@ -72,12 +80,43 @@ impl TrustStore {
         role: PeerRole,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
-        let (certificate, now_s) = (parse_certificate(leaf)?, to_seconds(now));
-        check_dates(&certificate, now_s)?;
+        let time = CheckTime {
+            certificates_s: to_seconds(now),
+            lists_s: Some(to_seconds(now)),
+        };
+        self.verify_at(leaf, others, role, time)
+    }
+
+    /// Checks the certificate of an open connection, which was valid at `valid_at`. A certificate
+    /// or a list that has expired since is no reason to fail. Otherwise the renewal of any file
+    /// would end connections that it does not concern.
+    pub(crate) fn verify_again(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        role: PeerRole,
+        valid_at: UnixTime,
+    ) -> Result<(), CertificateError> {
+        let time = CheckTime {
+            certificates_s: to_seconds(valid_at),
+            lists_s: None,
+        };
+        self.verify_at(leaf, others, role, time)
+    }
+
+    fn verify_at(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        role: PeerRole,
+        time: CheckTime,
+    ) -> Result<(), CertificateError> {
+        let certificate = parse_certificate(leaf)?;
+        check_dates(&certificate, time.certificates_s)?;
         if self.certificates().any(|trusted| trusted == leaf) {
             revocation::check_not_listed(self.revocation_lists.as_deref(), &certificate)?;
         } else {
-            self.verify_chain(&certificate, others, role, now_s)?;
+            self.verify_chain(&certificate, others, role, time)?;
         }
         // A server reads the names later, and must not mistake a failure for an anonymous client.
         CertificateInfo::of(&certificate).map(drop)
@@ -88,7 +127,7 @@ impl TrustStore {
         leaf: &X509Certificate<'_>,
         others: &[CertificateDer<'_>],
         role: PeerRole,
-        now_s: i64,
+        time: CheckTime,
     ) -> Result<(), CertificateError> {
         check_extensions(leaf)?;
         check_usage(leaf, role)?;
@@ -99,7 +138,7 @@ impl TrustStore {
         let mut search = ChainSearch {
             store: self,
             intermediates: &others?,
-            now_s,
+            time,
             issuers_left: ISSUERS_MAX,
         };
         search.complete(&[leaf])
@@ -110,7 +149,7 @@ impl TrustStore {
 struct ChainSearch<'a> {
     store: &'a TrustStore,
     intermediates: &'a [X509Certificate<'a>],
-    now_s: i64,
+    time: CheckTime,
     issuers_left: usize,
 }
 
@@ -161,14 +200,14 @@ impl ChainSearch<'_> {
             check_anchor_extensions(issuer)?;
             policies::check_policies(chain)?;
         } else {
-            check_dates(issuer, self.now_s)?;
+            check_dates(issuer, self.time.certificates_s)?;
             check_extensions(issuer)?;
             self.complete(&[chain, &[issuer]].concat())?;
         }
         // The issuer is trusted here. An attacker's constraints could cost seconds.
         constraints::check_names(issuer, chain)?;
         match &self.store.revocation_lists {
-            Some(lists) => revocation::check(lists, last, issuer, self.now_s),
+            Some(lists) => revocation::check(lists, last, issuer, self.time.lists_s),
             None => Ok(()),
         }
     }

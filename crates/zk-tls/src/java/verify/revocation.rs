@@ -91,11 +91,12 @@ fn read_scope(list: &CertificateRevocationList<'_>) -> Result<ListScope, &'stati
 }
 
 /// Checks that a current list of `issuer` covers the certificate, and that no list revokes it.
+/// Without `now_s`, each list counts as current.
 pub(super) fn check(
     lists: &[RevocationList],
     certificate: &X509Certificate<'_>,
     issuer: &X509Certificate<'_>,
-    now_s: i64,
+    now_s: Option<i64>,
 ) -> Result<(), CertificateError> {
     if well_formed(issuer.key_usage())?.is_some_and(|usage| !usage.value.crl_sign()) {
         let problem = "has a CA that may not sign revocation lists: the CA needs cRLSign";
@@ -111,7 +112,7 @@ pub(super) fn check(
         if list.revokes(certificate) {
             return Err(CertificateError::Revoked);
         }
-        if list.is_current(now_s) && list.scope.covers(certificate) {
+        if now_s.is_none_or(|now_s| list.is_current(now_s)) && list.scope.covers(certificate) {
             result = Ok(());
         }
     }
