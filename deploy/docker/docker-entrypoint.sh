@@ -154,6 +154,16 @@ print_if_set() {
 write_config_to_volume() {
     local file=$ZOO_DATA_DIR/conf/zoo.cfg membership
     mkdir -p "$ZOO_DATA_DIR/conf"
+    if [[ -e $file && ! -r $file ]]; then
+        echo "cannot read the membership in $file: give the file to the user $(id -u)" >&2
+        exit 2
+    fi
+    # A reconfig keeps a copy, with the mode that the file had then.
+    if [[ -O $file.bak ]]; then
+        chmod 600 "$file.bak"
+    fi
+    rm -f "$file.new"
+    create_private_file "$file.new"
     if membership=$(grep -s "^dynamicConfigFile=$file.dynamic" "$file"); then
         print_config | grep -Ev '^(server\.|group|weight|peerType|dynamicConfigFile)'
         echo "$membership"
@@ -164,7 +174,17 @@ write_config_to_volume() {
     mv "$file.new" "$file"
 }
 
+# ZOO_CFG_EXTRA may have passwords. The server must also read a file that root has written.
+create_private_file() {
+    (umask 077 && : >"$1")
+    if ((EUID == 0)) && id zookeeper &>/dev/null; then
+        chgrp "$(id -g zookeeper)" "$1"
+        chmod 640 "$1"
+    fi
+}
+
 write_config() {
+    create_private_file "$ZOO_CONF_DIR/zoo.cfg"
     print_config >"$ZOO_CONF_DIR/zoo.cfg"
 }
 

@@ -277,6 +277,17 @@ async fn root_follows_no_link_and_runs_no_file_of_the_servers_user() {
 }
 
 #[tokio::test]
+async fn only_the_server_can_read_a_generated_configuration() {
+    let shell = start_idle_container().await;
+    let script = "rm /conf/zoo.cfg; /docker-entrypoint.sh true
+        ZOO_CONF_DIR=/missing /docker-entrypoint.sh true
+        mkdir /of-root; ZOO_CONF_DIR=/of-root /docker-entrypoint.sh true
+        stat -c '%a %u:%g' /conf/zoo.cfg /data/conf/zoo.cfg /of-root/zoo.cfg";
+    let modes = "600 1000:1000\n600 1000:1000\n640 0:1000";
+    assert_eq!(exec_script(&shell, script).await, modes);
+}
+
+#[tokio::test]
 async fn the_volumes_get_a_new_owner_and_keep_their_group() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("file");

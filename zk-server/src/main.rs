@@ -28,8 +28,10 @@ use zk_server::{
     ServerError, check_start, describe_access, describe_security, local_ensemble, query_role,
     raise_file_limit,
 };
-use zk_startup::config::{JvmFlags, invalid};
-use zk_startup::{DataError, restart_with_krb5_conf, write_manuals};
+use zk_startup::config::{ConfigSources, JvmFlags, invalid};
+use zk_startup::{
+    DataError, hide_arguments, original_arguments, restart_with_krb5_conf, write_manuals,
+};
 use zk_storage::OpenError;
 use zk_tls::GeneratedFiles;
 
@@ -102,6 +104,20 @@ enum ServerCommand {
     Manuals { share: PathBuf },
 }
 
+impl ServerCommand {
+    fn secret_arguments(&self) -> Vec<String> {
+        let overrides = match self {
+            Self::StartForeground(config)
+            | Self::Check { config, .. }
+            | Self::Status(config)
+            | Self::Alive(config) => config.overrides.as_slice(),
+            Self::Version | Self::Dev(_) | Self::Manuals { .. } => &[],
+        };
+        let is_secret = |text: &&String| ConfigSources::is_secret_override(text);
+        overrides.iter().filter(is_secret).cloned().collect()
+    }
+}
+
 #[derive(Debug, Args)]
 struct ConfigArgs {
     /// The configuration file, a `zoo.cfg` of Apache ZooKeeper.
@@ -170,7 +186,13 @@ impl DevArgs {
 }
 
 fn main() -> ExitCode {
-    let cli = ServerArgs::parse();
+    let cli = ServerArgs::parse_from(original_arguments());
+    if let Err(error) = hide_arguments(&cli.command.secret_arguments()) {
+        let advice = "put it into the configuration file";
+        let text = format_args!("zk-server: cannot hide a secret of --set: {error}; {advice}");
+        print_line(io::stderr(), text);
+        return ExitCode::from(2);
+    }
     let is_dev = matches!(cli.command, ServerCommand::Dev(_));
     let filter = cli
         .log

@@ -666,6 +666,7 @@ async fn secrets_and_forged_lines_appear_in_no_output() {
         login("bob", "hush5"),
         login(forged, "hush6"),
         client().auth(forged, "hush7"),
+        client().auth("app:hush8", ""),
         client()
             .auth("ensemble", forged)
             .connect_timeout(Duration::from_millis(300)),
@@ -1139,4 +1140,53 @@ async fn the_log_names_the_session_and_the_timeout_of_a_vanished_client() {
     let line = wait_for_log_line(&log, "INFO expiry: expiring session");
     assert_eq!(stop_with_signal(server, Signal::TERM), Some(0));
     assert_contains(&line, &format!("session={session} timeout_ms=2000"));
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_secret_setting_applies_and_leaves_the_list_of_processes() {
+    const SUPER_DIGEST: &str = "super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
+    let dir = tempdir().unwrap();
+    let config = write_config(
+        dir.path(),
+        &dir.path().join("data"),
+        "admin.enableServer=false",
+    );
+    let mut child = server_command()
+        .args(["start-foreground", &config, "--set", "snapCount=500"])
+        .args(["--set", "ssl.keyStore.password=hush1"])
+        .arg("--set=zookeeper.sessionPasswords.secret=hush2hush2hush2hush2")
+        .arg(format!(
+            "--set=DigestAuthenticationProvider.superDigest={SUPER_DIGEST}"
+        ))
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut log = BufReader::new(child.stderr.take().unwrap());
+    let serving = read_line_with(&mut log, "serving address=");
+    let arguments = std::fs::read_to_string(format!("/proc/{}/cmdline", child.id())).unwrap();
+    let address = serving
+        .split("address=")
+        .nth(1)
+        .unwrap()
+        .split_whitespace()
+        .next()
+        .unwrap();
+    let builder = zk_client::Client::builder().servers(address);
+    let zk = builder
+        .auth("digest", "super:test")
+        .connect()
+        .await
+        .unwrap();
+    let identities = zk.who_am_i().await.unwrap();
+    assert_eq!(stop_with_signal(child, Signal::TERM), Some(0));
+    assert!(
+        identities.iter().any(|id| id.scheme == "super"),
+        "{identities:?}"
+    );
+    assert_contains(&arguments, "snapCount=500");
+    assert!(
+        !arguments.contains("hush") && !arguments.contains(SUPER_DIGEST),
+        "{arguments}"
+    );
 }

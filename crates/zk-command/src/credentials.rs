@@ -8,8 +8,10 @@ use clap::Args;
 use serde_json::json;
 use zk_startup::config::{DIGEST_ALGORITHMS, DigestAlgorithm};
 
+use crate::cli::{Cli, CliCommand};
 use crate::error::{CliError, Result, print_to_stderr, usage_error};
 use crate::output::{Printer, TextOrJson};
+use crate::verbs::Verb;
 
 const AUTH_VARIABLE: &str = "ZK_AUTH";
 pub(crate) const SASL_PASSWORD_VARIABLE: &str = "ZK_SASL_PASSWORD";
@@ -48,6 +50,36 @@ pub(crate) fn print_digest(args: &DigestArgs, out: Printer) -> Result {
     Ok(out.print(&TextOrJson { json, text })?)
 }
 
+/// Removes the logins of `--auth` and `addauth` from the list of processes.
+pub(crate) fn hide_login_arguments(cli: &Cli) -> Result {
+    let logins = cli.options.auth.iter();
+    let mut secrets = Vec::from_iter(logins.map(|(scheme, auth)| format!("{scheme}:{auth}")));
+    if let Some(CliCommand::Verb(Verb::Addauth { scheme, auth })) = &cli.command {
+        // A single word may be a login whose scheme is missing.
+        secrets.push(auth.as_ref().unwrap_or(scheme).clone());
+    }
+    zk_startup::hide_arguments(&secrets).map_err(|error| {
+        CliError::Usage(format!(
+            "cannot hide a login from the list of processes: {error}; use --auth-file or \
+             {AUTH_VARIABLE}"
+        ))
+    })
+}
+
+/// Refuses the mistakes that would publish a password. An error does not show the login.
+///
+/// Servers take the text before the first colon of a `digest` login for the name of the user. That
+/// name appears in ACLs and in the audit log. Apache's server also logs an unknown scheme.
+pub(crate) fn check_login(scheme: &str, auth: &str) -> std::result::Result<(), &'static str> {
+    if scheme.contains(':') {
+        Err("expected the scheme as a word of its own, as in addauth digest user:password")
+    } else if scheme == "digest" && !auth.is_empty() && !auth.contains(':') {
+        Err("expected user:password after digest: without a user, the password would be public")
+    } else {
+        Ok(())
+    }
+}
+
 /// Reads the logins in the variable and in `file`. An error does not show their text.
 #[expect(clippy::disallowed_methods, reason = "the user names the file")]
 pub(crate) fn read_logins(file: Option<&Path>) -> Result<Vec<(String, String)>> {
@@ -80,7 +112,8 @@ fn parse_logins(origin: &str, content: &[u8]) -> Result<Vec<(String, String)>> {
             continue;
         }
         let login = match line.is_valid {
-            true => parse_auth(text),
+            true => parse_auth(text)
+                .and_then(|(scheme, auth)| check_login(&scheme, &auth).map(|()| (scheme, auth))),
             false => Err(zk_text::UNDECODABLE),
         };
         let place = format!("{origin}, line {}", line.number);
@@ -115,7 +148,11 @@ mod tests {
         let content = b"\xef\xbb\xbf# rotated: \xb2\r\n \r\n  digest:ann:#1 \r\n";
         let login = ("digest".to_owned(), "ann:#1 ".to_owned());
         assert_eq!(parse_logins("file", content).unwrap(), [login]);
-        for content in [&b"\nsecret"[..], b"\ndigest:ann:secret\xb2"] {
+        for content in [
+            &b"\nsecret"[..],
+            b"\ndigest:secret",
+            b"\ndigest:ann:secret\xb2",
+        ] {
             let error = parse_logins("file", content).unwrap_err().to_string();
             assert!(error.starts_with("file, line 2: ") && !error.contains("secret"));
         }

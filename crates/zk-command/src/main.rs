@@ -60,7 +60,7 @@ const ONLY_IN_SHELL_MESSAGE: &str =
     "this command works only in the interactive shell: run zk without a command";
 
 fn main() -> ExitCode {
-    let words = Vec::from_iter(std::env::args_os());
+    let words = zk_startup::original_arguments();
     if let Some(result) = child_command::run_if_helper(&words) {
         let result = result.inspect_err(|error| error.report(false));
         return ExitCode::from(result.unwrap_or(EXIT_ZK_FAILED));
@@ -108,6 +108,7 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<u8> {
+    credentials::hide_login_arguments(&cli)?;
     first_process::start_if_first()?;
     let options = cli.options;
     match cli.command {

@@ -10,7 +10,7 @@ use zk_client::ClientConfig;
 
 use crate::acl::{AclArgument, parse_acl_argument};
 use crate::client_config::ClientProperties;
-use crate::credentials::{parse_auth, read_logins};
+use crate::credentials::{check_login, parse_auth, read_logins};
 use crate::error::CliError;
 use crate::local_server;
 use crate::parse::parse_zkcli_duration;
@@ -44,7 +44,7 @@ pub(crate) struct GlobalOptions {
     )]
     pub(crate) timeout: Duration,
     /// Authenticate with this identity, such as digest:user:password. Can be repeated. Other users
-    /// of this machine can read it, so prefer --auth-file or the variable ZK_AUTH
+    /// of this machine can read it while zk starts, so prefer --auth-file or the variable ZK_AUTH
     #[arg(long, value_parser = parse_auth, value_name = "SCHEME:AUTH")]
     pub(crate) auth: Vec<(String, String)>,
     /// Authenticate with the identities in this file, one SCHEME:AUTH per line
@@ -123,6 +123,10 @@ impl GlobalOptions {
     pub(crate) fn logins(&self) -> Result<Vec<(String, String)>, CliError> {
         if let Some(logins) = self.known_logins.get() {
             return Ok(logins.clone());
+        }
+        for (scheme, auth) in &self.auth {
+            check_login(scheme, auth)
+                .map_err(|error| CliError::Usage(format!("--auth: {error}")))?;
         }
         let logins = [self.auth.clone(), read_logins(self.auth_file.as_deref())?].concat();
         if !logins.is_empty() {

@@ -13,6 +13,7 @@ use tokio::task::unconstrained;
 use zk_client::{Client, ClientBuilder, SessionEnd, State, WatchEnd, WatchItem};
 use zk_proto::WatcherType;
 
+use crate::credentials::check_login;
 use crate::error::{CliError, Result, print_notice};
 use crate::options::GlobalOptions;
 use crate::probe;
@@ -140,6 +141,7 @@ impl CliSession {
 
     /// Adds a login to the session.
     pub(crate) async fn add_auth(&self, scheme: String, auth: String) -> Result {
+        check_login(&scheme, &auth).map_err(|error| CliError::Usage(error.to_owned()))?;
         self.options.check_tls_for_login()?;
         Ok(self.root.add_auth(scheme, auth).await?)
     }

@@ -14,6 +14,7 @@ pub mod backup;
 pub mod config;
 mod disk_budget;
 mod error;
+mod hidden_arguments;
 mod kerberos;
 #[cfg(feature = "manuals")]
 mod manuals;
@@ -27,6 +28,7 @@ mod tree_recovery;
 pub use config::{Config, ConfigError};
 pub use disk_budget::DiskBudget;
 pub use error::DataError;
+pub use hidden_arguments::{hide_arguments, original_arguments, remove_hidden_arguments};
 pub use kerberos::restart_with_krb5_conf;
 #[cfg(feature = "manuals")]
 pub use manuals::write_manuals;

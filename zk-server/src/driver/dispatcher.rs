@@ -284,7 +284,11 @@ fn log_close(handle: &ConnectionHandle, reason: &CloseReason) {
             );
         }
         CloseReason::AuthFailed { scheme } => {
-            let scheme: String = scheme.chars().take(64).collect();
+            // A client that confuses its arguments sends its password as the scheme.
+            let known = ["digest", "ensemble", "ip", "sasl", "x509"]
+                .into_iter()
+                .find(|known| scheme == known);
+            let scheme = known.unwrap_or("unknown");
             warn_limited!(
                 %peer, %session, ?scheme,
                 "authentication failed; closing the connection"

@@ -214,6 +214,97 @@ async fn a_command_without_a_session_needs_no_file_of_logins() {
     output.assert_exit(0, "");
 }
 
+/// The command shows its own environment, and waits while the test reads the arguments of zk.
+#[tokio::test]
+async fn a_login_in_an_argument_applies_and_leaves_the_list_of_processes() {
+    let server = TestServer::start().await.unwrap();
+    let created = run_zk(&server, "--auth digest:a:hush1 create /a x auth::cdrwa").await;
+    created.assert_exit(0, "");
+    let directory = tempfile::tempdir().unwrap();
+    let ready = directory.path().join("ready");
+    let script = r#"env; echo "$1"; touch "$0"; read -r _"#;
+    let mut args = vec![
+        "--auth",
+        "digest:b:hush2",
+        "--auth=digest:a:hush1",
+        "lock",
+        "/a/lock",
+    ];
+    args.extend([
+        "--",
+        "sh",
+        "-c",
+        script,
+        ready.to_str().unwrap(),
+        "(hidden)",
+    ]);
+    let (zk, mut stdin) = spawn_zk_with_stdin(&server, &args);
+    wait_until("the command runs", || ready.exists()).await;
+    let arguments = std::fs::read_to_string(format!("/proc/{}/cmdline", zk.id().unwrap())).unwrap();
+    stdin.write_all(b"\n").await.unwrap();
+    let output = wait_for_output(zk).await;
+    assert!(
+        arguments.contains("/a/lock") && !arguments.contains("hush"),
+        "{arguments}"
+    );
+    assert!(
+        output.text().ends_with("\n(hidden)\n") && !output.text().contains("hush"),
+        "{output:?}"
+    );
+}
+
+#[tokio::test]
+async fn the_login_of_addauth_leaves_the_list_of_processes_while_zk_waits() {
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut zk = Command::new(env!("CARGO_BIN_EXE_zk"));
+    zk.args(["--server", &silent.local_addr().unwrap().to_string()]);
+    let zk = zk
+        .args(["addauth", "digest", "a:hush"])
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let _connection = with_hang_timeout(silent.accept()).await.unwrap();
+    let arguments = std::fs::read_to_string(format!("/proc/{}/cmdline", zk.id().unwrap())).unwrap();
+    assert!(
+        arguments.contains("addauth") && !arguments.contains("hush"),
+        "{arguments}"
+    );
+}
+
+#[tokio::test]
+async fn a_digest_login_without_a_user_is_refused_at_each_entrance() {
+    let server = TestServer::start().await.unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (auth, code) in [("hush", 2), ("a:hush", 0), ("a:", 0)] {
+        let login = format!("digest:{auth}");
+        std::fs::write(&file, &login).unwrap();
+        let from_file = ["--auth-file", file.path().to_str().unwrap(), "sync", "/"];
+        let (shell, mut stdin) = spawn_zk_with_stdin(&server, &[]);
+        stdin
+            .write_all(format!("addauth digest {auth}\n").as_bytes())
+            .await
+            .unwrap();
+        drop(stdin);
+        for zk in [
+            shell,
+            spawn_zk(&server, &["--auth", &login, "sync", "/"]),
+            spawn_zk(&server, &from_file),
+            spawn_zk(&server, &["addauth", "digest", auth]),
+            zk_command(&server, &["sync", "/"])
+                .env("ZK_AUTH", &login)
+                .spawn()
+                .unwrap(),
+        ] {
+            let output = wait_for_output(zk).await;
+            output.assert_exit(code, if code == 0 { "" } else { "without a user" });
+            assert!(!format!("{output:?}").contains("hush"), "{output:?}");
+        }
+    }
+    let output = run_zk(&server, "addauth a:hush").await;
+    output.assert_exit(2, "expected the scheme");
+    assert!(!output.err.contains("hush"), "{}", output.err);
+}
+
 #[tokio::test]
 async fn only_the_owner_of_a_path_changes_its_quota() {
     let server = TestServer::start().await.unwrap();

@@ -8,8 +8,7 @@
 use super::data_directories::check_data_directories;
 use super::effective::EffectiveConfig;
 use super::error::ConfigError;
-use super::resolve;
-use super::{Config, ListenAddress};
+use super::{Config, ListenAddress, resolve, table};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -24,6 +23,15 @@ pub struct ConfigSources<'a> {
     pub jvm_flags: &'a [(&'static str, &'a str)],
     /// The `key=value` arguments of `--set`, in their order.
     pub overrides: &'a [String],
+}
+
+impl ConfigSources<'_> {
+    /// Whether an argument of `--set` may contain a secret. That includes each unknown key.
+    #[must_use]
+    pub fn is_secret_override(text: &str) -> bool {
+        let name = text.split_once('=').map_or(text, |(name, _)| name).trim();
+        table::find(name).is_none_or(|(key, _)| key.is_secret(name))
+    }
 }
 
 /// A valid configuration, with its warnings and the origins of its values.

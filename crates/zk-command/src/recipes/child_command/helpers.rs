@@ -54,6 +54,7 @@ pub(super) fn helper_command(name: &str, foreground: bool) -> io::Result<Command
     for variable in SECRET_VARIABLES {
         command.env_remove(variable);
     }
+    zk_startup::remove_hidden_arguments(&mut command);
     Ok(command)
 }
 
