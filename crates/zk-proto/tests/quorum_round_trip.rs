@@ -6,8 +6,8 @@ use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
 use zk_proto::quorum::{
-    Address, ClusterId, EnsembleConfig, EnsembleServer, EpochStart, FromLeader, FromLearner,
-    GroupId, Hierarchy, HistoryReport, HistoryStage, HistoryStatus, HistoryTag, Host,
+    Address, ClusterId, EnsembleConfig, EnsembleKind, EnsembleServer, EpochStart, FromLeader,
+    FromLearner, GroupId, Hierarchy, HistoryReport, HistoryStage, HistoryStatus, HistoryTag, Host,
     InitialMessage, InitialMessageFormat, LearnerInfo, Lineage, NOTIFICATION_BYTES_MAX,
     NOTIFICATION_VERSION, Notification, Packet, ServerAddress, ServerRole, ServerState,
     split_packet,
@@ -186,9 +186,13 @@ fn any_leader_packet() -> impl Strategy<Value = FromLeader> {
         }),
         Just(FromLeader::Sync),
         Just(FromLeader::Confirmed),
-        (any_zxid(), any::<bool>()).prop_map(|(zxid, has_only_our_members)| FromLeader::Ping {
-            zxid,
-            has_only_our_members
+        (any_zxid(), 0..3).prop_map(|(zxid, kind)| {
+            let ensemble = match kind {
+                0 => EnsembleKind::MaybeMixed,
+                1 => EnsembleKind::PresumedOurs,
+                _ => EnsembleKind::ProvedOurs,
+            };
+            FromLeader::Ping { zxid, ensemble }
         }),
         (any::<i64>(), any::<bool>()).prop_map(|(session, valid)| FromLeader::Revalidated {
             session: SessionId(session),

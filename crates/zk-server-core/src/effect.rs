@@ -293,6 +293,8 @@ pub enum QuorumEffect {
     /// Write the parts of the status that are set: after all earlier writes, and before all later
     /// ones. Only [`EpochUpdate::Current`] removes the mark of incomplete data.
     PersistHistory(HistoryStatus),
+    /// Write whether members of an unknown kind count as this server, and not as Apache's (ADR 1).
+    PersistPresumption(bool),
     /// Delete the transactions after this one from the disk. The tree contains none of them. The
     /// answer is [`QuorumInput::TailTruncated`] or [`QuorumInput::TruncateRefused`].
     TruncateTail(Zxid),

@@ -377,6 +377,7 @@ fn member_settings(
         force_snapshot_sync: quorum.always_sends_state,
         epoch_txns_max: MemberSettings::EPOCH_TXNS_MAX,
         history: epochs.history(),
+        presumes_our_members: epochs.presumes_our_members(),
         unused_cluster_id: entropy.unused_cluster_id,
         awaited_voters: Vec::new(),
     }

@@ -53,6 +53,9 @@ pub fn push_storage_job(jobs: &mut Vec<ServerJob>, effect: Effect) {
             EpochUpdate::Current(epoch) => StorageJob::SetCurrentEpoch(epoch),
         },
         Effect::Quorum(QuorumEffect::PersistHistory(status)) => StorageJob::StoreHistory(status),
+        Effect::Quorum(QuorumEffect::PersistPresumption(presumes_ours)) => {
+            StorageJob::StorePresumption(presumes_ours)
+        }
         Effect::Quorum(QuorumEffect::PersistMembership {
             active_config,
             proposed,

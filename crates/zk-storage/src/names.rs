@@ -30,6 +30,8 @@ pub(crate) const CURRENT_EPOCH_FILE: &str = "currentEpoch";
 pub(crate) const CLUSTER_ID_FILE: &str = "clusterId";
 /// See [`crate::replication::history_files`].
 pub(crate) const INCOMPLETE_FILE: &str = "incomplete";
+/// See [`crate::replication::epochs`].
+pub(crate) const NO_APACHE_MEMBERS_FILE: &str = "no-apache-members";
 /// An operator creates this file to allow an empty database.
 pub(crate) const INITIALIZE_FILE: &str = "initialize";
 

@@ -7,6 +7,7 @@
 //! Append ──────────────────────────────────────────────────> Flushed
 //! AcceptEpoch, SetCurrentEpoch ────────────────────────────> EpochStored
 //! StoreHistory, StoreMembership, SyncFlushedMark ──────────> Completed, and durable
+//! StorePresumption ────────────────────────────────────────> Completed, and durable
 //! RollLog ─────────────────────────────────────────────────> LogRolled
 //! TruncateTail ────────────────────────────────────────────> TailTruncated
 //! Truncate ────────────────────────────────────────────────> Reloaded or TruncateRefused
@@ -83,6 +84,8 @@ pub enum StorageJob<V, T> {
     SetCurrentEpoch(u32),
     /// Store the cluster id, or the mark of incomplete data: see [`Epochs::set_history`].
     StoreHistory(HistoryStatus),
+    /// See [`Epochs::set_presumption`].
+    StorePresumption(bool),
     /// Store the membership.
     StoreMembership {
         /// The active membership.
@@ -328,6 +331,7 @@ impl<H: WorkerHost> StorageWorker<H> {
             StorageJob::SyncFlushedMark
                 | StorageJob::RollLog(_)
                 | StorageJob::StoreMembership { .. }
+                | StorageJob::StorePresumption(_)
         ) {
             self.perform_pending_repair().map_err(JobError::from)?;
         }
@@ -353,6 +357,10 @@ impl<H: WorkerHost> StorageWorker<H> {
             }
             StorageJob::StoreHistory(history) => {
                 let written = self.epoch_files().set_history(history);
+                written.map_err(JobError::Epoch)?;
+            }
+            StorageJob::StorePresumption(presumes_ours) => {
+                let written = self.epoch_files().set_presumption(presumes_ours);
                 written.map_err(JobError::Epoch)?;
             }
             StorageJob::StoreMembership {

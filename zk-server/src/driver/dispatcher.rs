@@ -181,6 +181,7 @@ impl EffectDispatcher {
             QuorumEffect::AbandonTransfer(link) => ensemble.abandon_transfer(link),
             QuorumEffect::PersistEpoch(_)
             | QuorumEffect::PersistHistory(_)
+            | QuorumEffect::PersistPresumption(_)
             | QuorumEffect::PersistMembership { .. }
             | QuorumEffect::TruncateTail(_)
             | QuorumEffect::Truncate { .. } => {

@@ -11,6 +11,37 @@ use crate::{DecodeError, Reader, Record, ServerId, SessionId, TxnHeader, Writer,
 /// This string follows the znodes of a snapshot that was sent after [`FromLeader::Snap`].
 pub const SNAPSHOT_SIGNATURE: &str = "BenWasHere";
 
+/// The leader's knowledge of whether a member is Apache's server
+/// (`docs/adr/0001-session-passwords.md`).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum EnsembleKind {
+    /// A member is Apache's server, or may be. The ping has no data.
+    #[default]
+    MaybeMixed,
+    /// No member was Apache's server, and none has proved to be since. The data is the byte 2.
+    PresumedOurs,
+    /// Each member has proved to be this server. The data is the byte 1.
+    ProvedOurs,
+}
+
+impl EnsembleKind {
+    fn from_data(data: Option<&[u8]>) -> Self {
+        match data {
+            Some([1]) => Self::ProvedOurs,
+            Some([2]) => Self::PresumedOurs,
+            _ => Self::MaybeMixed,
+        }
+    }
+
+    const fn to_data(self) -> Option<&'static [&'static [u8]]> {
+        match self {
+            Self::MaybeMixed => None,
+            Self::PresumedOurs => Some(&[&[2]]),
+            Self::ProvedOurs => Some(&[&[1]]),
+        }
+    }
+}
+
 /// A packet from a leader. An observer can also receive these packets from a follower.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FromLeader {
@@ -121,9 +152,8 @@ pub enum FromLeader {
     Ping {
         /// The last proposal. The learner returns the same value.
         zxid: Zxid,
-        /// Whether no member is Apache's server. The data is then one byte. Apache's servers
-        /// neither send nor read it.
-        has_only_our_members: bool,
+        /// Apache's servers neither send nor read this.
+        ensemble: EnsembleKind,
     },
     /// REVALIDATE (6): the answer to [`FromLearner::Revalidate`](super::FromLearner::Revalidate).
     Revalidated {
@@ -244,7 +274,7 @@ impl Record for FromLeader {
             kind::CONFIRM => Self::Confirmed,
             kind::PING => Self::Ping {
                 zxid,
-                has_only_our_members: packet.data.as_deref() == Some(&[1]),
+                ensemble: EnsembleKind::from_data(packet.data.as_deref()),
             },
             // long session, bool valid
             kind::REVALIDATE => {
@@ -318,10 +348,7 @@ impl Record for FromLeader {
             }
             Self::Confirmed => put(kind::CONFIRM, Zxid::ZERO, None),
             Self::Sync => put(kind::SYNC, Zxid::ZERO, None),
-            Self::Ping {
-                zxid,
-                has_only_our_members,
-            } => put(kind::PING, *zxid, has_only_our_members.then_some(&[&[1]])),
+            Self::Ping { zxid, ensemble } => put(kind::PING, *zxid, ensemble.to_data()),
             Self::Revalidated { session, valid } => {
                 let data = [&session.0.to_be_bytes()[..], &[u8::from(*valid)]];
                 put(kind::REVALIDATE, Zxid(-1), Some(&data));

@@ -31,7 +31,7 @@ mod server_line;
 pub use address::{Address, Host};
 pub use auth_packet::{AuthPacket, AuthStatus};
 pub use ensemble_config::{EnsembleConfig, EnsembleConfigError, GroupId, Hierarchy};
-pub use from_leader::{FromLeader, SNAPSHOT_SIGNATURE, put_inform, put_proposal};
+pub use from_leader::{EnsembleKind, FromLeader, SNAPSHOT_SIGNATURE, put_inform, put_proposal};
 pub use from_learner::FromLearner;
 pub use heartbeat::{ElectionMessage, Heartbeat, HeartbeatEcho, PreVoteStance};
 pub use history::{ClusterId, HistoryReport, HistoryStage, HistoryStatus, HistoryTag};

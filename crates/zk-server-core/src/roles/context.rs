@@ -1,6 +1,7 @@
 //! The argument that all handlers of a leader and of a learner take.
 
 use zk_proto::ServerId;
+use zk_proto::quorum::EnsembleKind;
 
 use super::member_state::MemberState;
 use super::sync::push_effect;
@@ -35,8 +36,16 @@ impl<'a> RoleContext<'a> {
             None => true,
             Some(change) if change.epoch == epoch => change.master == Some(master),
             // Apache's server may have led in between. It does not record resumed sessions.
-            Some(change) => change.epoch + 1 == epoch || self.member.has_only_our_members(),
+            Some(change) => {
+                change.epoch + 1 == epoch || self.member.ensemble_kind() == EnsembleKind::ProvedOurs
+            }
         }
+    }
+
+    /// Stores a leader's knowledge of the kinds of the members.
+    pub(super) fn store_own_presumption(&mut self) {
+        let ensemble = self.member.ensemble_kind();
+        self.member.store_presumption(self.replica, ensemble);
     }
 
     pub(super) fn on_membership_event(&mut self, event: MembershipEvent<'_>) {

@@ -8,11 +8,12 @@ use core::time::Duration;
 use bytes::Bytes;
 use zk_proto::Record as _;
 use zk_proto::quorum::{
-    ClusterId, EnsembleConfig, EnsembleServer, FromLeader, HistoryReport, HistoryStage,
-    HistoryStatus, HistoryTag, LearnerInfo, PROTOCOL_VERSION,
+    ClusterId, EnsembleConfig, EnsembleKind, EnsembleServer, FromLeader, HistoryReport,
+    HistoryStage, HistoryStatus, HistoryTag, LearnerInfo, PROTOCOL_VERSION,
 };
 use zk_proto::{ServerId, Zxid};
 
+use super::server_kinds::ServerKinds;
 use super::sync::push_effect;
 use super::sync_times::{SYNCS_PER_EPOCH_WRITE, SyncTimes};
 use crate::election::history_guard::OwnHistory;
@@ -78,6 +79,8 @@ pub struct MemberSettings {
     pub epoch_txns_max: u32,
     /// The status on disk when the server starts.
     pub history: HistoryStatus,
+    /// The value of the last [`QuorumEffect::PersistPresumption`] before the start.
+    pub presumes_our_members: bool,
     /// A random id, for the case that this server leads a history without one.
     pub unused_cluster_id: ClusterId,
     /// The voters that may run standalone with data. An empty server elects no empty leader until
@@ -159,8 +162,7 @@ pub(crate) struct MemberState {
     pub(crate) skips_observer_masters: bool,
     /// Leaders whose digests differed from this server's.
     digest_mismatch_leaders: BTreeSet<ServerId>,
-    /// The other members that are known not to be Apache's server (ADR 1).
-    our_members: BTreeSet<ServerId>,
+    pub(super) server_kinds: ServerKinds,
 }
 
 impl MemberState {
@@ -178,6 +180,7 @@ impl MemberState {
         Self {
             id: settings.id,
             history: settings.history.clone(),
+            server_kinds: ServerKinds::new(settings.presumes_our_members),
             settings,
             membership,
             accepted_epoch,
@@ -196,7 +199,6 @@ impl MemberState {
             skips_observer_masters: false,
             needs_snapshot: false,
             digest_mismatch_leaders: BTreeSet::new(),
-            our_members: BTreeSet::new(),
         }
     }
 
@@ -282,49 +284,19 @@ impl MemberState {
             )));
     }
 
-    /// Whether no member is Apache's server, as far as votes and the leader's pings show.
-    pub(crate) fn has_only_our_members(&self) -> bool {
-        self.member_ids()
-            .all(|id| id == self.id || self.our_members.contains(&id))
-    }
-
-    /// Records the kind of server that has sent a vote. Only ours report a history.
-    pub(crate) fn record_server_kind(&mut self, id: ServerId, is_ours: bool) {
-        if is_ours && self.member_ids().any(|member| member == id) {
-            self.our_members.insert(id);
-        } else {
-            self.our_members.remove(&id);
-        }
-    }
-
-    /// Takes over the leader's knowledge. Only a leader has received a vote of every member.
-    pub(crate) fn set_only_our_members(&mut self, are_ours: bool) {
-        if are_ours != self.has_only_our_members() {
-            self.our_members = self.member_ids().filter(|_| are_ours).collect();
-        }
-    }
-
-    fn member_ids(&self) -> impl Iterator<Item = ServerId> {
-        let memberships = self.membership.known().all();
-        memberships.flat_map(|config| config.servers().keys().copied())
-    }
-
-    /// The UPTODATE for a learner. A ping comes first if all members are ours, because the learner
-    /// must know that for the passwords of its first sessions (ADR 1).
+    /// The UPTODATE for a learner. A ping comes first if all members count as ours, because the
+    /// learner must know that for the passwords of its first sessions (ADR 1).
     pub(crate) fn encode_up_to_date(&self, zxid: Zxid) -> Bytes {
-        let ping = self.has_only_our_members().then(|| self.encode_ping(zxid));
+        let are_ours = self.ensemble_kind() != EnsembleKind::MaybeMixed;
+        let ping = are_ours.then(|| self.encode_ping(zxid));
         let packets = [ping.unwrap_or_default(), FromLeader::UpToDate.to_bytes()];
         packets.concat().into()
     }
 
     /// A ping for learners.
     pub(crate) fn encode_ping(&self, zxid: Zxid) -> Bytes {
-        let has_only_our_members = self.has_only_our_members();
-        let ping = FromLeader::Ping {
-            zxid,
-            has_only_our_members,
-        };
-        ping.to_bytes()
+        let ensemble = self.ensemble_kind();
+        FromLeader::Ping { zxid, ensemble }.to_bytes()
     }
 
     /// Returns an unused number for an attempt to connect to a leader.

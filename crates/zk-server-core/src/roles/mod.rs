@@ -20,6 +20,7 @@ mod learner;
 mod member;
 mod member_state;
 mod read_only;
+mod server_kinds;
 mod standalone;
 mod sync;
 mod sync_times;

@@ -9,6 +9,7 @@ mod turn;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use zk_proto::quorum::EnsembleKind;
 use zk_proto::{ConnectRequest, Request, Xid, Zxid};
 
 use crate::auth::Identities;
@@ -369,7 +370,7 @@ impl Core {
             | RequestProcessor::ReadOnly(_) => false,
             RequestProcessor::Standalone(_) => true,
             RequestProcessor::Leader(_, member) | RequestProcessor::Learner(_, member) => {
-                member.has_only_our_members()
+                member.ensemble_kind() != EnsembleKind::MaybeMixed
             }
         };
         let Some(wanted) = replica.on_connect(conn, who, request, epoch, has_extensions, are_ours)

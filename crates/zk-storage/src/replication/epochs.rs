@@ -6,6 +6,9 @@
 //!
 //! The files contain decimal text and are in `dataDir/version-2`, as in Apache's server
 //! (`QuorumPeer`, 3.9.5). A standalone server neither reads nor writes them.
+//!
+//! The empty file `no-apache-members` beside them is ours. While it exists, a member of an unknown
+//! kind counts as this server: see `docs/adr/0001-session-passwords.md`.
 
 use std::sync::Arc;
 
@@ -35,6 +38,7 @@ pub struct Epochs {
     accepted: u32,
     current: u32,
     history: HistoryStatus,
+    presumes_our_members: bool,
 }
 
 impl EpochFiles {
@@ -79,12 +83,15 @@ impl EpochFiles {
     /// # Errors
     /// [`EpochError`]. The server must not vote.
     pub fn load(self) -> Result<Epochs, EpochError> {
+        let mark = self.dirs.snap_dir.join(names::NO_APACHE_MEMBERS_FILE);
+        let presumes_our_members = self.dirs.exists(&mark)?;
         if let Some(repair) = &*self.dirs.pending_repair() {
             return Ok(Epochs {
                 dirs: Arc::clone(&self.dirs),
                 accepted: repair.accepted_epoch,
                 current: 0,
                 history: repair.history.clone(),
+                presumes_our_members,
             });
         }
         let of_history = self.last_zxid.epoch();
@@ -116,6 +123,7 @@ impl EpochFiles {
             dirs: self.dirs,
             accepted,
             current,
+            presumes_our_members,
         };
         history_files::tag_log_dir(&epochs.dirs, epochs.history.tag.as_ref())?;
         if current < of_history {
@@ -173,6 +181,28 @@ impl Epochs {
             history_files::write_tag(&self.dirs, &tag)?;
             self.history.tag = Some(tag);
         }
+        Ok(())
+    }
+
+    /// Whether a member of an unknown kind counts as this server, and not as Apache's.
+    #[must_use]
+    pub const fn presumes_our_members(&self) -> bool {
+        self.presumes_our_members
+    }
+
+    /// Stores the value of [`presumes_our_members`](Self::presumes_our_members).
+    ///
+    /// # Errors
+    /// [`IoError`], which is final, as for [`set_accepted`](Self::set_accepted).
+    pub fn set_presumption(&mut self, presumes_ours: bool) -> Result<(), IoError> {
+        let (dir, name) = (&self.dirs.snap_dir, names::NO_APACHE_MEMBERS_FILE);
+        if presumes_ours {
+            self.dirs.replace_file(dir, name, b"")?;
+        } else {
+            atomic::remove_if_exists(&*self.dirs.fs, &dir.join(name))?;
+            self.dirs.sync_dir(dir)?;
+        }
+        self.presumes_our_members = presumes_ours;
         Ok(())
     }
 

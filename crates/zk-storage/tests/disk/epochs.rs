@@ -297,3 +297,18 @@ fn data_stays_incomplete_until_an_epoch_becomes_current() {
     drop(epochs);
     assert!(!try_load_epochs(&disk).unwrap().history().is_incomplete);
 }
+
+#[test]
+fn the_presumption_about_members_survives_a_power_cut() {
+    let disk = disk_with_epoch_files(1, Some("1"), Some("1"));
+    assert!(!try_load_epochs(&disk).unwrap().presumes_our_members());
+    for presumes_ours in [false, true, true, false] {
+        let mut epochs = try_load_epochs(&disk).unwrap();
+        epochs.set_presumption(presumes_ours).unwrap();
+        drop(epochs);
+        disk.power_cut(|| false);
+        let stored = try_load_epochs(&disk).unwrap().presumes_our_members();
+        assert_eq!(stored, presumes_ours);
+        assert_eq!(file_text(&disk, "no-apache-members").is_some(), stored);
+    }
+}

@@ -454,6 +454,7 @@ impl LogThreadWork {
             StorageJob::AcceptEpoch(_)
             | StorageJob::SetCurrentEpoch(_)
             | StorageJob::StoreHistory(_)
+            | StorageJob::StorePresumption(_)
             | StorageJob::AbandonSnapshot => 2,
             StorageJob::StoreMembership { .. } => 4,
             StorageJob::TruncateTail(_)

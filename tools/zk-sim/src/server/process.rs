@@ -378,6 +378,10 @@ impl SimServer {
                 ctx.trace_server(no, || format!("  stores {history:?}"));
                 process.disk.enqueue_effect(Effect::Quorum(effect));
             }
+            QuorumEffect::PersistPresumption(presumes_ours) => {
+                ctx.trace_server(no, || format!("  presumes our members: {presumes_ours}"));
+                process.disk.enqueue_effect(Effect::Quorum(effect));
+            }
             QuorumEffect::AbandonTransfer(link) => {
                 ctx.trace_server(no, || format!("  abandons the transfer on link {}", link.0));
                 ctx.checker

@@ -360,6 +360,7 @@ impl Leader {
         let zxid = self
             .sequencer()
             .map_or(self.epoch_zxid(), TxnSequencer::last_zxid);
+        ctx.store_own_presumption();
         let ping = ctx.member.encode_ping(zxid);
         for (&link, learner) in &mut self.learners {
             if learner.stage >= LearnerStage::Syncing && is_receiver(learner) {

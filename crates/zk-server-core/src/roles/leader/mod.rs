@@ -348,6 +348,8 @@ impl Leader {
             return self.remove_learner(ctx.member, link);
         }
         let learner = self.learners.get_mut(&link).expect("the link is open");
+        ctx.member
+            .record_server_kind(server, info.history.is_some());
         learner.record_info(info);
         if let Some((_, before)) = self.earlier_link_of(ctx.member, link, server) {
             let silence_max = match before.stage {
@@ -823,6 +825,7 @@ impl Leader {
         }
         if matches!(self.stage, LeaderStage::Broadcast(_)) {
             self.finalize_cluster_id(ctx);
+            ctx.store_own_presumption();
             for link in self.links_in_stage(LearnerStage::NewLeaderAcked) {
                 let learner = self.learners.get_mut(&link).expect("the link is open");
                 learner.stage = LearnerStage::Active;

@@ -184,11 +184,9 @@ impl ServingPhase {
                 self.proposals.log_deferred(ctx, zxid, is_observer)?;
                 return result;
             }
-            PacketOutcome::Unhandled(FromLeader::Ping {
-                zxid,
-                has_only_our_members,
-            }) => {
-                ctx.member.set_only_our_members(has_only_our_members);
+            PacketOutcome::Unhandled(FromLeader::Ping { zxid, ensemble }) => {
+                ctx.member.adopt_proofs(ensemble);
+                ctx.member.store_presumption(ctx.replica, ensemble);
                 self.send_touched_sessions(ctx, zxid);
             }
             PacketOutcome::Unhandled(FromLeader::Revalidated { session, valid }) => {

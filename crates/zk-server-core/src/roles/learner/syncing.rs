@@ -14,7 +14,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use zk_proto::quorum::{FromLeader, FromLearner, HistoryTag};
+use zk_proto::quorum::{EnsembleKind, FromLeader, FromLearner, HistoryTag};
 use zk_proto::{TxnHeader, Zxid};
 
 use super::proposals::{CommittedTxn, PacketOutcome, PendingProposals};
@@ -38,6 +38,8 @@ pub(super) struct SyncPhase {
     stage: SyncStage,
     /// The tag that the leader has sent before its history, until this server stores it.
     leader_tag: Option<HistoryTag>,
+    /// The content of the last ping.
+    ensemble: EnsembleKind,
     proposals: PendingProposals,
 }
 
@@ -99,6 +101,7 @@ impl SyncPhase {
             has_extensions,
             stage: SyncStage::WritingAcceptedEpoch,
             leader_tag: None,
+            ensemble: EnsembleKind::MaybeMixed,
             proposals: PendingProposals::default(),
         };
         if epoch > ctx.member.accepted_epoch {
@@ -274,16 +277,18 @@ impl SyncPhase {
                 self.on_flushed(ctx);
             }
             PacketOutcome::Unhandled(FromLeader::UpToDate) if self.is_synced() => {
+                ctx.member.store_presumption(ctx.replica, self.ensemble);
                 ctx.replica.apply_tail();
                 return Ok(SyncProgress::UpToDate);
             }
             // The leader would take an answer for the acknowledgement of NEWLEADER. Apache's
             // learners do not answer pings before UPTODATE either.
-            PacketOutcome::Unhandled(FromLeader::Ping {
-                has_only_our_members: true,
-                ..
-            }) => ctx.member.set_only_our_members(true),
-            PacketOutcome::Unhandled(FromLeader::Ping { .. }) => {}
+            PacketOutcome::Unhandled(FromLeader::Ping { ensemble, .. }) => {
+                self.ensemble = ensemble;
+                if ensemble == EnsembleKind::ProvedOurs {
+                    ctx.member.adopt_proofs(ensemble);
+                }
+            }
             // This is the leader's reply about a client that resumes its session. The server
             // accepts no clients while it synchronizes, so no client waits for this reply.
             PacketOutcome::Unhandled(FromLeader::Revalidated { .. }) => {}

@@ -39,6 +39,8 @@ pub(super) struct FakeDisk {
     pub(super) current_epoch: u32,
     /// The cluster id, and whether the data is incomplete.
     pub(super) status: HistoryStatus,
+    /// Whether members of an unknown kind count as ours.
+    pub(super) presumes_our_members: bool,
     /// The active membership.
     pub(super) config: Option<EnsembleConfig>,
     /// The membership of a reconfig that is not committed yet.

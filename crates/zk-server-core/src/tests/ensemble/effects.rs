@@ -108,6 +108,9 @@ impl CoreEnsemble {
                 status.tag = update.tag.or(status.tag.take());
                 status.is_incomplete |= update.is_incomplete;
             }
+            QuorumEffect::PersistPresumption(presumes_ours) => {
+                self.disk_mut(id).presumes_our_members = presumes_ours;
+            }
             QuorumEffect::TruncateTail(target) => self.truncate_tail(id, target),
             QuorumEffect::Truncate { target, tree } => self.truncate(id, target, tree),
             QuorumEffect::ReadLog { link, after, .. } => self.read_log(id, link, after),

@@ -52,6 +52,8 @@ pub(super) struct InjectedFaults {
 
     /// This learner sends no report about its data, like Apache's.
     pub(super) omits_history_report: Option<ServerId>,
+    /// This server sends no report about its data, neither as a learner nor in its votes.
+    pub(super) poses_as_apache: Option<ServerId>,
     /// Leaders do not accept reports of disconnects, like Apache's.
     pub(super) lacks_extensions: bool,
     /// Leaders do not send their active membership, like Apache's.

@@ -27,6 +27,7 @@ mod local_sessions;
 mod next_voters;
 mod observer_masters;
 mod old_files;
+mod passwords;
 mod read_only;
 mod reconfig;
 mod reconfig_in_progress;
@@ -173,6 +174,7 @@ impl CoreEnsemble {
                 force_snapshot_sync: false,
                 epoch_txns_max: MemberSettings::EPOCH_TXNS_MAX,
                 history: HistoryStatus::default(),
+                presumes_our_members: false,
                 unused_cluster_id: ClusterId(0),
                 awaited_voters: Vec::new(),
             },
@@ -228,6 +230,7 @@ impl CoreEnsemble {
             id,
             own_line: own_line(id),
             history: disk.status.clone(),
+            presumes_our_members: disk.presumes_our_members,
             unused_cluster_id: ClusterId(u128::from(self.last_id) << 64),
             ..self.settings.clone()
         };

@@ -254,6 +254,9 @@ impl CoreEnsemble {
                 if self.faults.omits_membership {
                     notification.config = None;
                 }
+                if self.faults.poses_as_apache == Some(from) {
+                    notification.history = None;
+                }
                 self.handle_quorum_input(to, QuorumInput::Vote { from, notification });
             }
             ElectionMessage::Heartbeat(_) if self.faults.drops_heartbeats => {}
@@ -292,7 +295,11 @@ impl CoreEnsemble {
                     info: Some(info), ..
                 },
             ) = packets.first_mut()
-                && self.faults.omits_history_report == Some(learner)
+                && [
+                    self.faults.omits_history_report,
+                    self.faults.poses_as_apache,
+                ]
+                .contains(&Some(learner))
             {
                 info.history = None;
             }

@@ -369,7 +369,7 @@ fn a_synchronizing_learner_sends_nothing_before_its_acknowledgement() {
         link,
         packets: vec![FromLeader::Ping {
             zxid,
-            has_only_our_members: true,
+            ensemble: zk_proto::quorum::EnsembleKind::ProvedOurs,
         }],
     };
     assert!(!ensemble.core(late).is_serving(), "its disk is slow");
