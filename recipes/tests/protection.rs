@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use zk_client::{Acl, Client, ErrorKind, Handle, Id, Outcome, Perms};
+use zk_client::{Acl, CancellationToken, Client, ErrorKind, Handle, Id, Outcome, Perms};
 use zk_recipes::tasks::Task;
 use zk_recipes::{
     Error, Fleet, Group, JobQueue, LeaderLatch, LockOptions, Mutex, Queue, Registry, Semaphore,
@@ -414,6 +414,54 @@ async fn a_put_reaches_a_worker_with_admin_or_fails() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn a_producer_creates_the_directories_whose_acl_a_consumer_cannot_copy() {
+    let server = start_server().await;
+    let (owner, all) = connect_copier(&server, "owner", Perms::ALL).await;
+    let (consumer, own) = connect_copier(&server, "app", WITHOUT_ADMIN).await;
+    owner
+        .create("/shop", "")
+        .acl([all.clone(), own])
+        .await
+        .unwrap();
+    owner.create("/alone", "").acl([all]).await.unwrap();
+    Queue::new(&owner, "/alone").put("item").await.unwrap();
+    assert_eq!(owner.exists("/alone-claims").await, Ok(None));
+
+    Queue::new(&owner, "/shop/q")
+        .put_all(["a", "b"])
+        .await
+        .unwrap();
+    for zk in [&consumer, &owner] {
+        let delivery = or_timeout(Queue::new(zk, "/shop/q").deliveries().next()).await;
+        delivery.unwrap().unwrap().ack().await.unwrap();
+    }
+
+    JobQueue::<u32>::new(&owner, "/shop/jobs")
+        .put(&1)
+        .await
+        .unwrap();
+    let has_run = CancellationToken::new();
+    let handler = |_| {
+        has_run.cancel();
+        std::future::ready(Ok(()))
+    };
+    let jobs = JobQueue::<u32>::new(&consumer, "/shop/jobs");
+    or_timeout(jobs.run(has_run.cancelled(), handler))
+        .await
+        .unwrap();
+}
+
+/// The member's marker creates the chroot, before the member creates its group.
+#[tokio::test]
+async fn a_missing_chroot_follows_its_parent() {
+    let (_server, zk) = start_with_client().await;
+    zk.create("/shop", "").acl(only_loopback()).await.unwrap();
+    let member = Group::new(&zk.chroot("/shop/app").unwrap(), "/g").join("a", "secret");
+    or_timeout(member.ready()).await.unwrap();
+    assert_eq!(acl_of(&zk, "/shop/app/g/a").await, only_loopback());
 }
 
 #[tokio::test]

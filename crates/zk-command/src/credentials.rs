@@ -52,6 +52,16 @@ pub(crate) fn print_digest(args: &DigestArgs, out: Printer) -> Result {
 
 /// Removes the logins of `--auth` and `addauth` from the list of processes.
 pub(crate) fn hide_login_arguments(cli: &Cli) -> Result {
+    // The parser keeps only the logins behind the command, if there are any.
+    let words = zk_startup::original_arguments();
+    let words = words.iter().map(|word| word.to_string_lossy());
+    let options = words.take_while(|word| word != "--");
+    let given = options.filter(|word| word == "--auth" || word.starts_with("--auth="));
+    if !cli.options.auth.is_empty() && given.count() > cli.options.auth.len() {
+        let text = "expected each --auth before the command, or each one behind it";
+        return Err(CliError::Usage(text.to_owned()));
+    }
+
     let logins = cli.options.auth.iter();
     let mut secrets = Vec::from_iter(logins.map(|(scheme, auth)| format!("{scheme}:{auth}")));
     if let Some(CliCommand::Verb(Verb::Addauth { scheme, auth })) = &cli.command {

@@ -77,8 +77,11 @@ pub async fn find_refusal(zk: &Handle, path: &str) -> Result<Option<QuotaRefusal
     if path == QUOTA_PATH || path.starts_with(&format!("{QUOTA_PATH}/")) {
         return Ok(Some(QuotaRefusal::InsideQuotas));
     }
-    if zk.exists(path).await?.is_none() {
-        return Ok(Some(QuotaRefusal::Missing));
+    match zk.exists(path).await {
+        Ok(None) => return Ok(Some(QuotaRefusal::Missing)),
+        // Only a znode that exists can refuse, and a quota needs no permission to read it.
+        Err(error) if error.kind() != ErrorKind::NoAuth => return Err(error),
+        _ => {}
     }
     match find_quota_above(zk, path).await? {
         Some(above) => Ok(Some(QuotaRefusal::QuotaAbove(above))),

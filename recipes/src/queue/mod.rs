@@ -24,6 +24,7 @@ mod claim_delay;
 mod claim_protection;
 pub(crate) mod claim_source;
 pub(crate) mod consumer;
+mod consumer_directories;
 mod delivery;
 mod due_clock;
 pub(crate) mod failed_items;

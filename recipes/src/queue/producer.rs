@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use futures::future::{try_join, try_join_all};
+use futures::future::try_join;
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::warn;
@@ -21,12 +21,11 @@ use zk_client::__private::StatCondition;
 use zk_client::ops::TxnOp;
 use zk_client::{Acl, ErrorKind, Handle, Outcome, Txn};
 use zk_proto::inheritance::AclRole;
-use zk_proto::path::parent_of;
 
 use super::admission::RoomCount;
 use super::state::{QueueState, count_children, is_missing};
 use crate::error::{Error, Result};
-use crate::layout::{JobDirectory, QueueFormat, Rank, child_path, parse_job_time};
+use crate::layout::{QueueFormat, Rank, parse_job_time};
 use crate::lock::lock_queue::wait_for_children;
 use crate::support::arguments::invalid_argument;
 use crate::support::attempts::RetryExt;
@@ -63,7 +62,12 @@ impl QueueState {
 
     /// Adds a znode for each entry, all in one transaction.
     pub(super) async fn put(self: &Arc<Self>, nodes: Vec<(Rank, Bytes)>) -> Result<()> {
-        self.put_with(&self.zk.acl_for(AclRole::Item), nodes).await
+        let acl = self.zk.acl_for(AclRole::Item);
+        let put = self.put_with(&acl, nodes);
+        if self.must_offer_claims() {
+            return Box::pin(self.put_and_offer_claims(put)).await;
+        }
+        put.await
     }
 
     /// Like [`put`](Self::put), with another ACL.
@@ -289,19 +293,6 @@ impl QueueState {
             zk.ensure(self.claims_path()).await?;
         }
         Ok(())
-    }
-
-    /// Creates the directories that only workers use, if this producer may. A worker may be unable
-    /// to copy an ACL that the producer can read, and would then never run the jobs.
-    async fn offer_worker_directories(&self) -> Result<()> {
-        let (zk, path) = (self.zk.retrying(), parent_of(&self.path));
-        let ensure = |directory: JobDirectory| zk.ensure(child_path(path, directory.name()));
-        match try_join_all(JobDirectory::ALL.map(ensure)).await {
-            Err(error) if !matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::QuotaExceeded) => {
-                Err(error.into())
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Counts how many more items fit. Foreign names count as items, unless they decide whether

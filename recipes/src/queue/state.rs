@@ -40,6 +40,8 @@ pub(crate) struct QueueState {
     pub(super) kept_items: KeptItems,
     /// Whether a job has failed here since the consumer has last drawn its delay.
     pub(crate) has_failed_job: AtomicBool,
+    /// See [`super::consumer_directories`].
+    pub(super) has_offered_claims: AtomicBool,
     /// The directory of a job queue's delayed jobs. They count towards the limit on the items.
     pub(super) delayed_path: Option<String>,
     /// See [`Self::claims_handle`].
@@ -67,6 +69,7 @@ impl QueueState {
             failed_items: Mutex::default(),
             kept_items: KeptItems::default(),
             has_failed_job: AtomicBool::new(false),
+            has_offered_claims: AtomicBool::new(false),
             delayed_path: None,
         }
     }
@@ -115,6 +118,11 @@ impl QueueState {
         let directory = located.await?;
         self.claims_path.get_or_init(|| directory);
         Ok(())
+    }
+
+    /// Whether the claims may need the outer directory.
+    pub(super) fn may_create_claims(&self) -> bool {
+        self.claims_path.get().is_none() && self.path != "/"
     }
 
     async fn try_locate_claims(&self, zk: &Handle) -> Result<Attempt<String>> {
@@ -172,8 +180,12 @@ impl QueueState {
 
         let change_version = zk.set(path, queue.data).version(queue.stat.version);
         let inner = child_path(path, INNER_CLAIMS);
-        zk.txn().op(change_version).create(inner, "").await?;
-        Ok(())
+        match zk.txn().op(change_version).create(inner, "").await {
+            Err(error) if error.kind() == ErrorKind::NoAuth && error.hint().is_none() => {
+                Err(error.with_hint(CLAIMS_HINT))
+            }
+            created => created.map(drop),
+        }
     }
 
     /// Waits for the first position in the producers' line. Returns `None` after `wait_max` or an
@@ -300,6 +312,9 @@ pub(super) fn outer_claims_path(queue_path: &str) -> String {
 pub(crate) fn is_missing(error: &zk_client::Error) -> bool {
     error.kind() == ErrorKind::NoNode && error.outcome() == Outcome::NotApplied
 }
+
+const CLAIMS_HINT: &str = "the consumer may not create <path>-claims, so create that directory \
+                           beside the queue, with the permissions cdr for each consumer";
 
 const CLAIMS_IN_CHROOT: &str = "a queue whose claims are inside the chroot";
 

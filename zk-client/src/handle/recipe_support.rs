@@ -190,6 +190,12 @@ impl Handle {
         }
     }
 
+    /// Whether the client must read the ACLs that its znodes inherit, as with Apache's server.
+    #[must_use]
+    pub fn copies_acls(&self) -> bool {
+        !self.has_chosen_acl() && self.session().info().lacks_extensions()
+    }
+
     /// Returns an ACL that follows the znode `original` whatever ACL is chosen, for a request.
     #[must_use]
     pub fn acl_like(&self, original: &str, role: AclRole) -> Vec<Acl> {

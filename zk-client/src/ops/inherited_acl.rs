@@ -94,12 +94,7 @@ async fn resolve_request(zk: &Handle, request: &mut Request) -> Result<()> {
             create.acl = resolve_acl(zk, &create.acl, parent_of(&create.path)).await?;
         }
         Request::SetAcl { path, acl, .. } => {
-            if let Some(inheritance) = Inheritance::parse(acl) {
-                let mut acls = VisibleAcls::read(zk, &[(inheritance, path)]).await?;
-                // The znode is in use, maybe by an administrator.
-                acls.needs_all_users = true;
-                *acl = acls.resolve(&inheritance, path)?;
-            }
+            *acl = resolve_acl(zk, acl, path).await?;
         }
         _ => {}
     }
@@ -149,7 +144,6 @@ pub(super) struct VisibleAcls<'a> {
     /// Has the znodes that exist. `None` stands for an ACL that the client may not read.
     pub(super) by_path: BTreeMap<String, Option<Vec<Acl>>>,
     logins: Vec<Id>,
-    needs_all_users: bool,
 }
 
 impl<'a> VisibleAcls<'a> {
@@ -191,7 +185,6 @@ impl<'a> VisibleAcls<'a> {
                 zk,
                 by_path,
                 logins,
-                needs_all_users: false,
             })
         };
         // The write is not sent yet, whatever has become of a read.
@@ -226,10 +219,7 @@ impl<'a> VisibleAcls<'a> {
                 if copy.is_complete() {
                     return Ok(copy.entries);
                 }
-                if !self.needs_all_users
-                    && !may_use_chosen_acl(inheritance)
-                    && may_leave_out(inheritance, &copy)
-                {
+                if !may_use_chosen_acl(inheritance) && may_leave_out(inheritance, &copy) {
                     if copy.lost_perms.intersects(needed_perms(inheritance.role)) {
                         self.zk.warn_about_hidden_acl(parent, LEFT_OUT_WARNING);
                     }
@@ -269,11 +259,9 @@ fn may_leave_out(inheritance: &Inheritance<'_>, copy: &AclCopy) -> bool {
         AclRole::Revision | AclRole::Move => true,
         AclRole::Record if !inheritance.chosen.is_empty() => true,
         // The entry of an operator is in almost every ACL.
-        AclRole::MemberPath
-        | AclRole::Directory
-        | AclRole::ClaimDirectory
-        | AclRole::Record
-        | AclRole::Member => locked_out.all(is_administrator),
+        AclRole::MemberPath | AclRole::Directory | AclRole::Record | AclRole::Member => {
+            locked_out.all(is_administrator)
+        }
         // An administrator can be the consumer.
         _ => locked_out.next().is_none(),
     }

@@ -13,7 +13,7 @@
 //!
 //! The directories are containers. Each marker has its own ACL.
 
-use zk_proto::inheritance::is_open;
+use zk_proto::inheritance::{AclRole, is_open};
 use zk_proto::path::{join, parent_of};
 use zk_proto::{Acl, OpCode, Perms};
 
@@ -93,7 +93,16 @@ impl Handle {
             return Ok(marker);
         }
         // The parent belongs to the application, so it must not become a container.
-        self.ensure(parent_of(directory)).await?;
+        // It can be an ancestor of a recipe's path, which then inherits its ACL.
+        let parent = parent_of(directory);
+        match self.acl_source() {
+            Some(_) => self.ensure(parent).await?,
+            None => {
+                self.with_acl_source(parent, AclRole::Path)
+                    .ensure(parent)
+                    .await?
+            }
+        }
         create.parents(Parents::Container).owned().await
     }
 

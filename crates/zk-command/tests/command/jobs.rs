@@ -292,7 +292,11 @@ async fn a_job_stays_if_its_retry_would_take_rights_from_the_workers() {
     let create =
         format!("create {job} digest:worker:D/InIHSb7yEEbrWz8b9l71RjZJU=:cdrwa,world:anyone:r");
     run_zk(&server, &create).await.text();
-    let refused = run_zk(&server, "jobs retry /jobs --all --state delayed").await;
+    let refused = run_zk(
+        &server,
+        "--no-extensions jobs retry /jobs --all --state delayed",
+    )
+    .await;
     refused.assert_exit(1, "Insufficient permission");
     assert_eq!(refused.out, "retried 0 of 2 delayed jobs\n");
     expect_output(&server, "ls /jobs/ready", "[]\n").await;

@@ -30,12 +30,24 @@ async fn a_put_that_cannot_copy_the_acl_needs_a_default_acl() {
 }
 
 #[tokio::test]
-async fn zk_warns_if_a_job_leaves_out_an_administrator() {
+async fn a_job_never_leaves_out_an_administrator() {
     let server = TestServer::start().await.unwrap();
     let create = format!("create /jobs x {ALICE}:cdrwa,{BOB}:cdrw");
     run_zk(&server, &create).await.assert_exit(0, "");
     let put = run_zk(&server, "--auth digest:bob:pw jobs put /jobs 1").await;
-    put.assert_exit(0, "other users cannot access");
+    put.assert_exit(0, "");
+    let acl = run_zk(
+        &server,
+        "--auth digest:bob:pw getAcl /jobs/ready/qn-0000000000",
+    )
+    .await;
+    assert!(acl.text().contains("alice"), "{acl:?}");
+    let put = run_zk(
+        &server,
+        "--no-extensions --auth digest:bob:pw jobs put /jobs 1",
+    )
+    .await;
+    put.assert_exit(1, "--default-acl");
 }
 
 #[tokio::test]

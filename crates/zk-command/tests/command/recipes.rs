@@ -182,6 +182,7 @@ async fn recipes_work_with_a_restricted_root_and_without_admin() {
         format!("create /shop/limit 0 {operator},ip:127.0.0.1:cdrw"),
         format!("setAcl / {operator},world:anyone:r"),
         "config set /shop/limit 1".to_owned(),
+        "create /shop/jobs".to_owned(),
         "queue put /shop/jobs resize".to_owned(),
         format!("setAcl /shop/jobs {operator},ip:127.0.0.1:rd"),
     ] {

@@ -254,6 +254,38 @@ async fn a_login_in_an_argument_applies_and_leaves_the_list_of_processes() {
 }
 
 #[tokio::test]
+async fn a_login_behind_the_command_is_no_name_of_a_file() {
+    let server = TestServer::start().await.unwrap();
+    let behind = run_zk(&server, "whoami --auth digest:ann:hush").await;
+    assert!(behind.text().contains("ann"), "{behind:?}");
+    let both = run_zk(&server, "--auth digest:a:hush whoami --auth digest:b:hush").await;
+    both.assert_exit(2, "each --auth before the command");
+    assert!(!format!("{behind:?} {both:?}").contains("hush"));
+}
+
+#[tokio::test]
+async fn a_quota_needs_no_permission_to_read_its_path() {
+    let server = TestServer::start().await.unwrap();
+    run_zk(&server, "create /tenant x ip:192.0.2.1:cdrwa")
+        .await
+        .text();
+    run_zk(&server, "setAcl / ip:127.0.0.1:cdrwa").await.text();
+    run_zk(&server, "setquota -n 5 /tenant").await.text();
+}
+
+#[tokio::test]
+async fn a_recursive_set_acl_names_the_claims_that_it_leaves() {
+    let server = TestServer::start().await.unwrap();
+    run_zk(&server, "queue put /q item").await.text();
+    let protect = "setAcl -R /q ip:127.0.0.1:cdrwa";
+    assert_eq!(run_zk(&server, protect).await.err, "");
+    run_zk(&server, "create /q-claims").await.text();
+    run_zk(&server, protect)
+        .await
+        .assert_exit(0, "/q-claims keeps its ACL");
+}
+
+#[tokio::test]
 async fn the_login_of_addauth_leaves_the_list_of_processes_while_zk_waits() {
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut zk = Command::new(env!("CARGO_BIN_EXE_zk"));

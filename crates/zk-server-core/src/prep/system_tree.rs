@@ -9,7 +9,8 @@
 //! | gives ADMIN to everybody | of a quota | ADMIN on the path that the quota limits |
 //! | gives ADMIN to everybody | any other | nothing |
 //!
-//! Any other ACL decides alone, and its users may also change the open znodes below it.
+//! A new quota inside another one also needs ADMIN on the path of that one. Any other ACL decides
+//! alone about its znode, and its users may also change the open znodes below it.
 
 use alloc::vec::Vec;
 use core::iter::successors;
@@ -117,10 +118,18 @@ impl PrepProcessor {
         };
         // The two differ if a limited path has the name of a quota's znode in it.
         let innermost = QuotaNode::of(path).map_or(limited, |(limited, _)| limited);
-        [limited, innermost].into_iter().all(|limited| {
-            let acl = self.nearest_acl(context, limited);
-            context.check_permission(&acl, Perms::ADMIN).is_ok()
-        })
+        // Servers apply only the nearest quota, so a new one takes its subtree out of an outer one.
+        let is_new = matches!(change, NodeChange::Create(..));
+        *context.steps += lookup_steps(innermost);
+        let outer = self.quotas.limits_for(context.tree, parent_of(innermost));
+        let outer = outer.filter(|_| is_new).map(|(outer, _)| outer);
+        [limited, innermost]
+            .into_iter()
+            .chain(outer)
+            .all(|limited| {
+                let acl = self.nearest_acl(context, limited);
+                context.check_permission(&acl, Perms::ADMIN).is_ok()
+            })
     }
 
     /// Whether the nearest ACL in `/zookeeper` that is not the open one allows the change.

@@ -268,3 +268,19 @@ fn an_uncommitted_protection_applies_to_the_next_quota() {
         );
     }
 }
+
+#[test]
+fn a_tenant_cannot_leave_a_quota_by_creating_its_own() {
+    let mut fixture = Fixture::new();
+    fixture.protect("/apps", "root");
+    fixture.protect("/apps/shop", "owner");
+    let [owner, root] = ["owner", "root"].map(|user| fixture.connect(user));
+    fixture.reset(LIMITS, false);
+    assert!(fixture.is_allowed(&owner, create_request(LIMITS)));
+    fixture.reset(LIMITS, false);
+
+    let outer = "/zookeeper/quota/apps/zookeeper_limits";
+    assert!(fixture.is_allowed(&root, create_request(outer)));
+    assert!(fixture.is_allowed(&root, set_data_request(outer, "count=3,bytes=-1")));
+    assert!(!fixture.is_allowed(&owner, create_request(LIMITS)));
+}
