@@ -45,7 +45,13 @@ pub(crate) struct GlobalOptions {
     pub(crate) timeout: Duration,
     /// Authenticate with this identity, such as digest:user:password. Can be repeated. Other users
     /// of this machine can read it while zk starts, so prefer --auth-file or the variable ZK_AUTH
-    #[arg(long, global = true, value_parser = parse_auth, value_name = "SCHEME:AUTH")]
+    #[arg(
+        id = "logins",
+        long = "auth",
+        global = true,
+        value_parser = parse_auth,
+        value_name = "SCHEME:AUTH"
+    )]
     pub(crate) auth: Vec<(String, String)>,
     /// Authenticate with the identities in this file, one SCHEME:AUTH per line
     #[arg(long, global = true, env = "ZK_AUTH_FILE", value_name = "FILE")]

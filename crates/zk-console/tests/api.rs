@@ -950,7 +950,12 @@ async fn a_dead_letter_stays_if_its_retry_would_take_rights_from_the_workers() {
     let path = format!("/jobs/dead/{name}");
     let workers = Acl::new(Perms::ALL, Id::new("digest", "worker:hash"));
     let readers = Acl::new(Perms::READ, Id::new("world", "anyone"));
-    zk.set_acl(&path, [workers, readers]).await.unwrap();
+    // The server copies no ACL of this length, and the console cannot read the hashes.
+    let mut acl = vec![workers.clone(), readers.clone()];
+    acl.extend(
+        (0..128).map(|host| Acl::new(Perms::READ, Id::new("ip", format!("192.0.2.{host}")))),
+    );
+    zk.set_acl(&path, acl).await.unwrap();
     let retry = json!({ "path": "/jobs", "action": "retry", "id": id });
     let (status, answer) = browser.post("change_job", retry).await;
     assert_eq!(status, StatusCode::FORBIDDEN, "{answer}");
@@ -958,7 +963,17 @@ async fn a_dead_letter_stays_if_its_retry_would_take_rights_from_the_workers() {
     let (status, answer) = browser.post("change_jobs", retry_all).await;
     assert_eq!(status, StatusCode::OK, "{answer}");
     assert_eq!([&answer["changed"], &answer["refused"]], [0, 1]);
-    assert!(zk.exists(path).await.unwrap().is_some());
+    assert!(zk.exists(&path).await.unwrap().is_some());
+
+    let job = zk.get(&path).await.unwrap().data;
+    zk.delete(&path).await.unwrap();
+    zk.create(&path, job).acl([workers, readers]).await.unwrap();
+    let retry = json!({ "path": "/jobs", "action": "retry", "id": id });
+    let (status, answer) = browser.post("change_job", retry).await;
+    assert_eq!(status, StatusCode::OK, "{answer}");
+    let ready = zk.children("/jobs/ready").await.unwrap().names.remove(0);
+    let (acl, _) = zk.get_acl(format!("/jobs/ready/{ready}")).await.unwrap();
+    assert_eq!(acl[0], Acl::new(Perms::ALL, Id::new("digest", "worker:x")));
 }
 
 #[tokio::test]
