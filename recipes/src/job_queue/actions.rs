@@ -8,12 +8,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::StreamExt;
 use futures::future::try_join;
-use futures::{StreamExt, TryStreamExt};
 use tracing::warn;
 use zk_client::__private::{PIPELINE_DEPTH, pipeline};
 use zk_client::ops::{Create, Delete};
 use zk_client::{ErrorKind, Handle, Txn, Zxid};
+use zk_proto::OpCode;
 use zk_proto::inheritance::AclRole;
 
 use super::document::{JobDocument, JobUpdate, is_job_node};
@@ -200,7 +201,7 @@ impl JobStore {
             .filter(|_| directory == JobDirectory::Ready);
         let expected = czxid.map(|czxid| ExpectedNode::new(zk, self.path_of(directory), czxid));
         let changed = self
-            .commit_each_possible(zk, changes, expected.as_slice())
+            .commit_each_possible(zk, changes, expected.as_slice(), &mut refusals)
             .await?;
         Ok(BatchResult { changed, refusals })
     }
@@ -361,27 +362,39 @@ impl JobStore {
         }))
     }
 
-    /// Changes each job that no other client has changed first. Returns their names.
+    /// Changes each job that no other client has changed first. Returns their names. A job whose
+    /// ACL the client cannot copy goes into `refusals`.
     async fn commit_each_possible(
         &self,
         zk: &Handle,
         changes: Vec<JobChange>,
         expected: &[ExpectedNode],
+        refusals: &mut BTreeMap<String, zk_client::Error>,
     ) -> Result<BTreeSet<String>> {
         let mut changed = BTreeSet::new();
         for batch in self.split_into_batches(changes, |change| change.bytes) {
-            if self.commit_changes(zk, &batch, expected).await? {
-                changed.extend(batch.into_iter().map(|change| change.name));
-            } else if batch.len() > 1 {
-                let commits = Vec::from_iter(
-                    batch
-                        .chunks(1)
-                        .map(|one| self.commit_changes(zk, one, expected)),
-                );
-                let are_applied: Vec<_> = pipeline(commits).try_collect().await?;
-                let results = batch.into_iter().zip(are_applied);
-                let applied = results.filter(|(_, is_applied)| *is_applied);
-                changed.extend(applied.map(|(change, _)| change.name));
+            if batch.len() > 1 {
+                match self.commit_changes(zk, &batch, expected).await {
+                    Ok(true) => {
+                        changed.extend(batch.into_iter().map(|change| change.name));
+                        continue;
+                    }
+                    Ok(false) => {}
+                    Err(Error::Client(error)) if is_copy_refused(&error) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            let commit = |one| self.commit_changes(zk, one, expected);
+            let commits = Vec::from_iter(batch.chunks(1).map(commit));
+            let results: Vec<_> = pipeline(commits).collect().await;
+            for (change, result) in batch.into_iter().zip(results) {
+                match result {
+                    Ok(is_applied) => changed.extend(is_applied.then_some(change.name)),
+                    Err(Error::Client(error)) if is_copy_refused(&error) => {
+                        refusals.insert(change.name, error);
+                    }
+                    Err(error) => return Err(error),
+                }
             }
         }
         Ok(changed)
@@ -433,6 +446,10 @@ impl JobChange {
             bytes: 0,
         }
     }
+}
+
+fn is_copy_refused(error: &zk_client::Error) -> bool {
+    error.op() == OpCode::GET_ACL && error.kind() == ErrorKind::NoAuth
 }
 
 fn directory_for(action: JobAction, state: JobState) -> Result<JobDirectory> {
