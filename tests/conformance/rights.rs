@@ -193,14 +193,15 @@ fn check_derived_acls(run: &TestRun, rights: Rights) -> Result<()> {
     Ok(())
 }
 
-/// These recipes do not even leave out an administrator. The last four create their own path.
+/// These recipes do not even leave out an administrator. The last five create their own path.
 fn needs_operators_hash(recipe: &str) -> bool {
-    const RECIPES: [&str; 5] = [
+    const RECIPES: [&str; 6] = [
         "ConfigStore",
         "Barrier",
         "PersistentNode",
         "TtlNode",
         "TreeCache",
+        "ChildrenCache",
     ];
     recipe.ends_with("Queue") || RECIPES.contains(&recipe)
 }

@@ -98,6 +98,10 @@ async fn check_cycle(mut run: TestRun, recipe: &str, setup: Setup) -> Result<()>
 }
 
 async fn check_refusal(mut run: TestRun, recipe: &str, mut setup: Setup) -> Result<()> {
+    // The recipe that writes for such a reader has a row of its own.
+    if run.recipe.properties().only_reads {
+        return Ok(());
+    }
     if setup.protection != Protection::Path {
         setup.protection = Protection::Ancestor;
     }
@@ -110,6 +114,16 @@ async fn check_refusal(mut run: TestRun, recipe: &str, mut setup: Setup) -> Resu
     let _refusal = run.steps(&[Prepare, Start]).await;
     for path in users.protected_paths(&run) {
         check_denied(&users.stranger, &path).await?;
+        // A claim has the name of its item.
+        if run
+            .network
+            .state()
+            .znodes
+            .get(&path)
+            .is_none_or(|znode| znode.mode.is_ephemeral())
+        {
+            continue;
+        }
         let name = path.rsplit('/').next().unwrap();
         if ["queue-", "qn-", "entry-"]
             .iter()
