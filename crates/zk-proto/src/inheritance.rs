@@ -41,19 +41,6 @@ pub enum AclRole {
     Replacement = 14,
 }
 
-/// The znode whose ACL a role follows.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AclSource {
-    /// The parent.
-    Parent,
-    /// The recipe's path. If that is missing, the parent.
-    RecipePath,
-    /// The parent, unless the recipe's path [is stricter](Inheritance::prefers_source).
-    ParentOrRecipePath,
-    /// The znode that the new one copies or replaces. Its ACL stays exactly as it is.
-    Original,
-}
-
 impl AclRole {
     /// All roles.
     pub const ALL: [Self; 14] = [
@@ -73,15 +60,16 @@ impl AclRole {
         Self::Replacement,
     ];
 
-    /// The znode whose ACL this role follows.
+    /// Whether the znode follows its directory, unless the recipe's path is stricter.
     #[must_use]
-    pub const fn source(self) -> AclSource {
-        match self {
-            Self::Path | Self::MemberPath => AclSource::Parent,
-            Self::Item | Self::Job | Self::Member => AclSource::ParentOrRecipePath,
-            Self::Copy | Self::Move | Self::Replacement => AclSource::Original,
-            _ => AclSource::RecipePath,
-        }
+    pub const fn is_leaf(self) -> bool {
+        matches!(self, Self::Item | Self::Job | Self::Member)
+    }
+
+    /// Whether the znode gets the unchanged ACL of an original, even an open one.
+    #[must_use]
+    pub const fn is_copy(self) -> bool {
+        matches!(self, Self::Copy | Self::Move | Self::Replacement)
     }
 
     /// The permissions on the new znode, for a user that has `perms` on the source.
@@ -123,15 +111,6 @@ pub struct Inheritance<'a> {
     pub withholds_write: bool,
 }
 
-/// The result of the rule.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum InheritedAcl {
-    /// The source protects nothing, so the znode gets the [default ACL](Inheritance::default_acl).
-    Default(Vec<Acl>),
-    /// A copy of the source's ACL, with the permissions that the users of the recipe need.
-    Copy(Vec<Acl>),
-}
-
 impl<'a> Inheritance<'a> {
     /// Returns `None` for an ordinary ACL, and for an unknown role.
     #[must_use]
@@ -141,10 +120,9 @@ impl<'a> Inheritance<'a> {
             return None;
         }
         let number = first.perms.0 & !WITHHOLDS_WRITE;
+        let mut roles = AclRole::ALL.into_iter();
         Some(Self {
-            role: AclRole::ALL
-                .into_iter()
-                .find(|role| *role as i32 == number)?,
+            role: roles.find(|role| *role as i32 == number)?,
             source: &first.id.id,
             chosen,
             withholds_write: first.perms.0 & WITHHOLDS_WRITE != 0,
@@ -159,70 +137,40 @@ impl<'a> Inheritance<'a> {
         [first].into_iter().chain(self.chosen.to_vec()).collect()
     }
 
-    /// Whether the ACL of the source decides, instead of the parent's. `None` stands for an ACL
-    /// that the client may not read.
-    ///
-    /// An operator can protect a directory on its own, or only the recipe's path. So the path
-    /// decides for an item if the directory is open, or has a reader that the path lacks.
+    /// Applies the rule to the ACLs of the source and the parent. Without a source, pass the
+    /// parent's twice. `None` stands for an ACL that the client may not read. Returns `None` if
+    /// such an ACL decides, or if nobody could read the new znode.
     #[must_use]
-    pub fn prefers_source(&self, source: Option<&[Acl]>, parent: Option<&[Acl]>) -> bool {
-        match (self.role.source(), source, parent) {
-            (AclSource::Parent, ..) => false,
-            (AclSource::RecipePath | AclSource::Original, ..) => true,
-            (_, _, None) => false,
-            (_, None, Some(parent)) => is_open(parent),
-            (_, Some(source), Some(parent)) => {
-                // A path without a reader only keeps tenants apart.
-                let is_protected = !is_open(source) && source.iter().any(is_reader);
-                is_protected && (is_open(parent) || has_further_readers(parent, source))
-            }
-        }
-    }
-
-    /// Applies the rule to the deciding ACL. Returns `None` if the client may not read that ACL, or
-    /// if nobody could read the new znode.
-    #[must_use]
-    pub fn follow(&self, acl: Option<&[Acl]>) -> Option<InheritedAcl> {
-        let acl = acl?;
-        if self.is_exempt(acl) {
-            return Some(InheritedAcl::Default(self.default_acl()));
-        }
+    pub fn resolve(&self, source: Option<&[Acl]>, parent: Option<&[Acl]>) -> Option<Vec<Acl>> {
+        let follows_parent = self.role.is_leaf() && !is_stricter(source, parent?);
+        let deciding = if follows_parent { parent } else { source }?;
         let extend = |entry: &Acl| Acl::new(self.role.extend_perms(entry.perms), entry.id.clone());
-        let copy = self.restrict(acl.iter().map(extend).collect());
-        let is_usable = self.role.source() == AclSource::Original || copy.iter().any(is_reader);
-        is_usable.then_some(InheritedAcl::Copy(copy))
+        let mut acl = match (self.is_exempt(deciding), self.chosen) {
+            (true, []) => [Acl::open()].into(),
+            (true, chosen) => chosen.to_vec(),
+            (false, _) if self.role.is_copy() || has_reader(deciding) => {
+                deciding.iter().map(extend).collect()
+            }
+            (false, _) => return None,
+        };
+        if self.withholds_write {
+            acl = withhold_write(acl);
+        }
+        Some(acl)
     }
 
-    /// Whether the znode gets the default ACL instead of a copy of `acl`.
+    /// Whether the znode gets the chosen or the open ACL instead of a copy of `acl`.
     fn is_exempt(&self, acl: &[Acl]) -> bool {
         // Any client could have created such a znode first, with any ACL.
         let is_free = |perms| public_perms(acl).contains(perms);
         match self.role {
-            AclRole::Copy | AclRole::Move | AclRole::Replacement => acl.is_empty(),
+            role if role.is_copy() => acl.is_empty(),
             _ if is_open(acl) => true,
             AclRole::Path | AclRole::MemberPath => is_free(Perms::CREATE | Perms::READ),
             AclRole::Directory | AclRole::ItemDirectory | AclRole::JobDirectory => {
                 is_free(Perms::CREATE) && !self.chosen.is_empty()
             }
             _ => false,
-        }
-    }
-
-    /// The chosen ACL, or else the open one.
-    #[must_use]
-    pub fn default_acl(&self) -> Vec<Acl> {
-        let mut acl = self.chosen.to_vec();
-        if acl.is_empty() {
-            acl.push(Acl::open());
-        }
-        self.restrict(acl)
-    }
-
-    fn restrict(&self, acl: Vec<Acl>) -> Vec<Acl> {
-        if self.withholds_write {
-            withhold_write(acl)
-        } else {
-            acl
         }
     }
 }
@@ -247,20 +195,25 @@ pub fn is_open(acl: &[Acl]) -> bool {
     acl.is_empty() || perms.contains(USER_PERMS) || perms == Perms::ALL.difference(Perms::WRITE)
 }
 
-/// Whether `acl` lets a user read that `other` does not.
-fn has_further_readers(acl: &[Acl], other: &[Acl]) -> bool {
-    let may_read_other = |entry: &Acl| {
-        let mut readers = other.iter().filter(|entry| is_reader(entry));
-        readers.any(|reader| reader.id.is_anyone() || reader.id.is_same_user(&entry.id))
+/// Whether the recipe's path decides for a leaf. An operator may have protected only the path, or
+/// only the directory. A path without a reader only keeps tenants apart.
+fn is_stricter(path: Option<&[Acl]>, directory: &[Acl]) -> bool {
+    let Some(path) = path else {
+        return is_open(directory);
     };
-    acl != other
-        && acl
-            .iter()
-            .any(|entry| is_reader(entry) && !may_read_other(entry))
+    let may_read_path = |user: &Id| readers(path).any(|id| id.is_anyone() || id.is_same_user(user));
+    let has_further_readers = || path != directory && !readers(directory).all(may_read_path);
+    !is_open(path) && has_reader(path) && (is_open(directory) || has_further_readers())
 }
 
-fn is_reader(entry: &Acl) -> bool {
-    entry.perms.contains(Perms::READ)
+/// The users that may read.
+pub fn readers(acl: &[Acl]) -> impl Iterator<Item = &Id> {
+    let entries = acl.iter().filter(|entry| entry.perms.contains(Perms::READ));
+    entries.map(|entry| &entry.id)
+}
+
+fn has_reader(acl: &[Acl]) -> bool {
+    readers(acl).next().is_some()
 }
 
 /// All permissions that a recipe can need.

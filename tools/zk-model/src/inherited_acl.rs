@@ -1,6 +1,6 @@
 //! The ACL of a znode that a recipe creates. The clients of the model have no logins.
 
-use zk_proto::inheritance::{AclSource, Inheritance, InheritedAcl};
+use zk_proto::inheritance::Inheritance;
 use zk_proto::{Acl, ErrorCode, Perms};
 
 use super::write::TxnDraft;
@@ -12,25 +12,20 @@ impl TxnDraft<'_> {
             return Ok(acl.to_vec());
         };
         let source = self.existing_node(inheritance.source).ok();
-        let source = match inheritance.role.source() {
+        let source = match inheritance.role.is_copy() {
             // The transaction may have deleted the original.
-            AclSource::Original => {
+            true => {
                 let original = self.model.latest_node(inheritance.source).or(source);
                 Some(original.ok_or(ErrorCode::NO_NODE)?)
             }
-            _ => source,
+            false => source,
         };
         let parent = self.existing_node(parent)?;
         let [source, parent] = [source.unwrap_or(parent), parent].map(|node| {
             let is_shown = node.permits(Perms::READ | Perms::ADMIN);
             is_shown.then_some(&*node.acl)
         });
-        let deciding = match inheritance.prefers_source(source, parent) {
-            true => source,
-            false => parent,
-        };
-        match inheritance.follow(deciding).ok_or(ErrorCode::INVALID_ACL)? {
-            InheritedAcl::Default(acl) | InheritedAcl::Copy(acl) => Ok(acl),
-        }
+        let acl = inheritance.resolve(source, parent);
+        acl.ok_or(ErrorCode::INVALID_ACL)
     }
 }

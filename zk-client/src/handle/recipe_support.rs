@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::runtime;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use zk_proto::inheritance::{AclRole, AclSource, Inheritance};
+use zk_proto::inheritance::{AclRole, Inheritance};
 use zk_proto::path::parent_of;
 use zk_proto::{Acl, Stat, Zxid};
 
@@ -268,18 +268,13 @@ impl Handle {
 
     /// Returns `None` if the chosen ACL wins.
     pub(crate) fn inheritance(&self, role: AclRole) -> Option<Inheritance<'_>> {
-        let chosen = if self.has_chosen_acl() {
-            self.acl()
-        } else {
-            &[]
+        let is_path = matches!(role, AclRole::Path | AclRole::MemberPath);
+        let chosen = match self.has_chosen_acl() {
+            true if is_path || role.is_leaf() => return None,
+            true => self.acl(),
+            false => &[],
         };
-        let source = match role.source() {
-            AclSource::Parent | AclSource::ParentOrRecipePath if self.has_chosen_acl() => {
-                return None;
-            }
-            AclSource::Parent => None,
-            _ => self.acl_source(),
-        };
+        let source = self.acl_source().filter(|_| !is_path);
         Some(Inheritance {
             role,
             source: source.unwrap_or_default(),

@@ -4,11 +4,12 @@
 //! an entry only if it knows the identity from elsewhere: from its own ACL, or from its login.
 
 use tracing::warn;
-use zk_proto::inheritance::AclRole;
+use zk_proto::inheritance::{AclRole, readers};
 use zk_proto::path::parent_of;
 use zk_proto::{Acl, Id, OpCode, Perms, public_perms};
 
-use crate::error::{Error, ErrorKind, Result};
+use super::inherited_acl::resolve_acl;
+use crate::error::{ErrorKind, Result};
 use crate::handle::Handle;
 
 impl Handle {
@@ -22,23 +23,16 @@ impl Handle {
     /// # Errors
     /// [`ErrorKind::NoAuth`] if the server hides the ACL, or the hash of an unknown reader.
     pub async fn with_acl_of(&self, source: &str) -> Result<Self> {
-        let Some((acl, _)) = self.get_acl(source).into_future().optional().await? else {
-            return Ok(self.clone());
-        };
-        let copy = self.copy_acl(&acl).await?;
-        if copy.lost_perms.contains(Perms::READ) || copy.has_other_logins {
-            return Err(acl_error(source.to_owned(), HIDDEN_HASH_HINT));
+        let source = self.prepend_chroot(OpCode::GET_ACL, source.to_owned())?;
+        let acl = self.without_chroot().acl_like(&source, AclRole::Copy);
+        match resolve_acl(self, &acl, &source).await {
+            Err(error) if error.kind() == ErrorKind::NoNode => Ok(self.clone()),
+            acl => Ok(self.with_acl(acl?)),
         }
-        Ok(self.with_acl(copy.entries))
     }
 
-    /// Sends a request only if a hash is hidden.
     pub(super) async fn copy_acl(&self, source: &[Acl]) -> Result<AclCopy> {
-        let logins = if has_hidden_hash(source) {
-            self.read_logins().await?
-        } else {
-            Vec::new()
-        };
+        let logins = self.read_logins_for(source).await?;
         Ok(AclCopy::new(source, self.acl(), &logins))
     }
 
@@ -64,10 +58,6 @@ pub(crate) async fn read_acl_for_put_back(zk: &Handle, item: &str) -> Result<Vec
     Ok(copy.into_private_acl())
 }
 
-pub(super) fn acl_error(source: String, hint: &'static str) -> Error {
-    Error::not_applied(OpCode::GET_ACL, Some(source), ErrorKind::NoAuth).with_hint(hint)
-}
-
 /// The entries of an ACL that a client can give to another znode.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct AclCopy {
@@ -78,8 +68,8 @@ pub(super) struct AclCopy {
     /// Whether the entry for the creator also covers other logins of the client, although the ACL
     /// of the handle does not trust them.
     pub(super) has_other_logins: bool,
-    /// The permissions of each entry of the source that the copy lacks.
-    left_out: Vec<Perms>,
+    /// The part of `lost_perms` that users without ADMIN lose.
+    pub(super) lost_by_non_admins: Perms,
 }
 
 impl AclCopy {
@@ -102,24 +92,18 @@ impl AclCopy {
         }
         let mut lost_perms: Perms = left_out.iter().copied().collect();
         lost_perms -= public_perms(&entries) | Perms::ADMIN;
+        left_out.retain(|perms| !perms.contains(Perms::ADMIN));
         let has_creator = |acl: &[Acl]| acl.iter().any(|entry| entry.id == creator_id());
         Self {
             has_other_logins: logins.len() > 1 && has_creator(&entries) && !has_creator(own_acl),
             entries,
             lost_perms,
-            left_out,
+            lost_by_non_admins: lost_perms & left_out.into_iter().collect(),
         }
     }
 
     pub(super) const fn is_complete(&self) -> bool {
         self.lost_perms.is_empty() && !self.has_other_logins
-    }
-
-    /// The permissions in the source of each user that the copy denies some of `needed`.
-    pub(super) fn users_that_lose(&self, needed: Perms) -> impl Iterator<Item = Perms> {
-        let lost = self.lost_perms & needed;
-        let users = self.left_out.iter().copied();
-        users.filter(move |perms| perms.intersects(lost))
     }
 
     /// Returns the entries, also if some are missing. Their creator can then add the others later.
@@ -133,7 +117,7 @@ impl AclCopy {
             }
         }
         // The client has read the source, so it has a login that the server did not name.
-        if !self.entries.iter().any(is_reader) {
+        if readers(&self.entries).next().is_none() {
             self.entries.push(Acl::new(Perms::ALL, creator_id()));
         }
         self.entries
@@ -158,20 +142,9 @@ pub fn has_same_readers(one: &[Acl], other: &[Acl]) -> bool {
     if is_public(one) && is_public(other) {
         return true;
     }
-    let count_entries = |acl: &[Acl], id: &Id| {
-        let readers = acl.iter().filter(|entry| is_reader(entry));
-        readers.filter(|entry| entry.id.is_same_user(id)).count()
-    };
+    let count_entries = |acl, user: &Id| readers(acl).filter(|id| id.is_same_user(user)).count();
     let mut ids = one.iter().chain(other).map(|entry| &entry.id);
     ids.all(|id| count_entries(one, id) == count_entries(other, id))
-}
-
-pub(super) fn has_hidden_hash(acl: &[Acl]) -> bool {
-    acl.iter().any(|entry| entry.id.has_hidden_hash())
-}
-
-fn is_reader(entry: &Acl) -> bool {
-    entry.perms.contains(Perms::READ)
 }
 
 /// Stands for the authenticated identities of the client that creates the znode.

@@ -5,55 +5,46 @@
 
 use std::collections::BTreeMap;
 
-use zk_proto::inheritance::{AclRole, AclSource, Inheritance, InheritedAcl, USER_PERMS};
+use zk_proto::inheritance::{AclRole, Inheritance, USER_PERMS};
 use zk_proto::path::parent_of;
 use zk_proto::{Acl, ErrorCode, Id, MultiOp, MultiResult, OpCode, Perms, Request, Response};
 
-use super::acl_copy::{AclCopy, HIDDEN_HASH_HINT, acl_error, has_hidden_hash};
+use super::acl_copy::{AclCopy, HIDDEN_HASH_HINT};
 use super::pending::{ConvertResponseFn, OutgoingRequest, OverloadPolicy, Pending};
 use super::retry::Deadline;
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::Handle;
 
-/// Lets the server copy the ACL if it can.
+/// If the client reads the ACLs, the request gets its position in the session's order only when the
+/// caller polls the future.
 pub(super) fn send<T: Send + 'static>(
     mut outgoing: OutgoingRequest,
     zk: Handle,
     on_overload: OverloadPolicy,
     convert: ConvertResponseFn<T>,
 ) -> Pending<T> {
-    if zk.session().info().lacks_extensions() && !has_extended_op(&outgoing.request) {
-        return send_resolved(outgoing, zk, convert);
-    }
     let deadline = Deadline::after(outgoing.timeout.or(zk.timeout()));
-    let mut first = OutgoingRequest::new(outgoing.request.clone(), outgoing.timeout);
-    first.has_recovery = outgoing.has_recovery;
-    let reply = first.send_unchanged(zk.clone(), on_overload, |_, response| Some(response));
+    // Apache's server refuses an extended operation whatever the ACLs are.
+    let is_extended = |op| matches!(op, &MultiOp::Extended(_));
+    let needs_extensions = multi_ops(&outgoing.request).iter().any(is_extended);
+    let first_reply = (needs_extensions || !zk.session().info().lacks_extensions()).then(|| {
+        let mut first = OutgoingRequest::new(outgoing.request.clone(), outgoing.timeout);
+        first.has_recovery = outgoing.has_recovery;
+        first.send_unchanged(zk.clone(), on_overload, |_, response| Some(response))
+    });
     Pending::from_future(async move {
-        match reply.await_reply().await {
-            Err(error) if is_refusal(&error) && !has_extended_op(&outgoing.request) => {}
-            Ok((response, _)) if has_refusal(&outgoing.request, &response) => {}
-            reply => {
-                let (response, zxid) = reply?;
-                let value = convert(&zk, response).expect("the reply fits its request");
-                return Ok((value, zxid));
+        if let Some(reply) = first_reply {
+            match reply.await_reply().await {
+                Err(error) if needs_extensions || !is_refusal(&error) => return Err(error),
+                Ok((response, zxid)) if !has_refusal(&outgoing.request, &response) => {
+                    let value = convert(&zk, response).expect("the reply fits its request");
+                    return Ok((value, zxid));
+                }
+                _ => {}
             }
         }
-        outgoing.timeout = deadline.remaining();
-        send_resolved(outgoing, zk, convert).await_reply().await
-    })
-}
-
-/// Reads the ACLs, and then sends an ordinary write. That gets its position in the session's order
-/// only when the caller polls the future.
-fn send_resolved<T: Send + 'static>(
-    mut outgoing: OutgoingRequest,
-    zk: Handle,
-    convert: ConvertResponseFn<T>,
-) -> Pending<T> {
-    let deadline = Deadline::after(outgoing.timeout.or(zk.timeout()));
-    Pending::from_future(async move {
-        let resolved = resolve_request(&zk, &mut outgoing.request);
+        // The reads are a large future, which most calls do not need.
+        let resolved = Box::pin(resolve_request(&zk, &mut outgoing.request));
         let resolved = deadline.run_with_timeout(resolved).await;
         resolved.ok_or_else(|| outgoing.unsent_error(&zk, ErrorKind::Timeout))??;
         outgoing.timeout = deadline.remaining();
@@ -64,26 +55,25 @@ fn send_resolved<T: Send + 'static>(
 
 /// Whether the server lacks the scheme, or does not copy this ACL for this client.
 pub(super) fn is_refusal(error: &Error) -> bool {
-    matches!(
-        error.kind(),
-        ErrorKind::Unimplemented | ErrorKind::InvalidAcl
-    ) && error.outcome() == Outcome::NotApplied
+    let is_refused = [ErrorKind::Unimplemented, ErrorKind::InvalidAcl].contains(error.kind());
+    is_refused && error.outcome() == Outcome::NotApplied
 }
 
 /// Like [`is_refusal`], for the reply to a multi.
 fn has_refusal(request: &Request, response: &Response) -> bool {
-    let (Request::Multi(ops), Response::Multi(results)) = (request, response) else {
+    let Response::Multi(results) = response else {
         return false;
     };
     let is_invalid = |result| matches!(result, &MultiResult::Error(ErrorCode::INVALID_ACL));
-    let mut results = ops.iter().zip(results);
+    let mut results = multi_ops(request).iter().zip(results);
     results.any(|(op, result)| is_invalid(result) && op.inheritance().is_some())
 }
 
-/// Apache's server refuses such a request whatever its ACLs are.
-fn has_extended_op(request: &Request) -> bool {
-    let is_extended = |op| matches!(op, &MultiOp::Extended(_));
-    matches!(request, Request::Multi(ops) if ops.iter().any(is_extended))
+fn multi_ops(request: &Request) -> &[MultiOp] {
+    match request {
+        Request::Multi(ops) => ops,
+        _ => &[],
+    }
 }
 
 /// Replaces each inherited ACL of the request.
@@ -93,9 +83,7 @@ async fn resolve_request(zk: &Handle, request: &mut Request) -> Result<()> {
         Request::Create(create) => {
             create.acl = resolve_acl(zk, &create.acl, parent_of(&create.path)).await?;
         }
-        Request::SetAcl { path, acl, .. } => {
-            *acl = resolve_acl(zk, acl, path).await?;
-        }
+        Request::SetAcl { path, acl, .. } => *acl = resolve_acl(zk, acl, path).await?,
         _ => {}
     }
     Ok(())
@@ -108,14 +96,13 @@ pub(super) async fn resolve_acl(zk: &Handle, acl: &[Acl], parent: &str) -> Resul
         return Ok(acl.to_vec());
     };
     let acls = VisibleAcls::read(zk, &[(inheritance, parent)]).await?;
-    acls.resolve(&inheritance, parent)
+    acls.resolve(zk, &inheritance, parent)
 }
 
 async fn resolve_multi(zk: &Handle, ops: &mut [MultiOp]) -> Result<()> {
-    let targets = ops.iter().filter_map(|op| {
-        let parent = parent_of(op.path());
-        op.inheritance().map(|inheritance| (inheritance, parent))
-    });
+    let targets = ops
+        .iter()
+        .filter_map(|op| Some((op.inheritance()?, parent_of(op.path()))));
     let mut acls = VisibleAcls::read(zk, &Vec::from_iter(targets)).await?;
     let paths = Vec::from_iter(ops.iter().map(|op| op.path().to_owned()));
     for (index, op) in ops.iter_mut().enumerate() {
@@ -123,7 +110,7 @@ async fn resolve_multi(zk: &Handle, ops: &mut [MultiOp]) -> Result<()> {
             continue;
         };
         if let Some(inheritance) = Inheritance::parse(&create.acl) {
-            let resolved = acls.resolve(&inheritance, parent_of(&create.path));
+            let resolved = acls.resolve(zk, &inheritance, parent_of(&create.path));
             create.acl = resolved.map_err(|error| {
                 // A server would report a missing original at the operation that deletes it.
                 let is_gone = !acls.by_path.contains_key(inheritance.source);
@@ -139,16 +126,15 @@ async fn resolve_multi(zk: &Handle, ops: &mut [MultiOp]) -> Result<()> {
 }
 
 /// The ACLs of some znodes, as the server shows them to this client.
-pub(super) struct VisibleAcls<'a> {
-    zk: &'a Handle,
+pub(super) struct VisibleAcls {
     /// Has the znodes that exist. `None` stands for an ACL that the client may not read.
     pub(super) by_path: BTreeMap<String, Option<Vec<Acl>>>,
     logins: Vec<Id>,
 }
 
-impl<'a> VisibleAcls<'a> {
+impl VisibleAcls {
     /// Reads the source and the parent of each new znode, in one round trip.
-    pub(super) async fn read(zk: &'a Handle, targets: &[(Inheritance<'_>, &str)]) -> Result<Self> {
+    pub(super) async fn read(zk: &Handle, targets: &[(Inheritance<'_>, &str)]) -> Result<Self> {
         let reader = zk.without_chroot().with_recovery(true);
         // An item must follow a change that another server has reported as done. A lock does not
         // wait for the leader twice.
@@ -163,107 +149,90 @@ impl<'a> VisibleAcls<'a> {
                 }
             }
         }
-        let read_all = async {
-            if let Some(sync) = sync {
-                sync.await?;
-            }
-            let mut by_path = BTreeMap::new();
-            for (path, read) in reads {
-                let acl = match read.await {
-                    Ok((acl, _)) => Some(acl),
-                    Err(error) if error.kind() == ErrorKind::NoAuth => None,
-                    Err(error) if error.kind() == ErrorKind::NoNode => continue,
-                    Err(error) => return Err(error),
-                };
-                by_path.insert(path.to_owned(), acl);
-            }
-            let mut logins = Vec::new();
-            if by_path.values().flatten().any(|acl| has_hidden_hash(acl)) {
-                logins = reader.read_logins().await?;
-            }
-            Ok(Self {
-                zk,
-                by_path,
-                logins,
-            })
-        };
         // The write is not sent yet, whatever has become of a read.
-        let acls: Result<Self> = read_all.await;
-        acls.map_err(|error| error.with_outcome(Outcome::NotApplied))
+        let not_applied = |error: Error| error.with_outcome(Outcome::NotApplied);
+        if let Some(sync) = sync {
+            sync.await.map_err(not_applied)?;
+        }
+        let mut by_path = BTreeMap::new();
+        for (path, read) in reads {
+            let acl = match read.await {
+                Ok((acl, _)) => Some(acl),
+                Err(error) if error.kind() == ErrorKind::NoAuth => None,
+                Err(error) if error.kind() == ErrorKind::NoNode => continue,
+                Err(error) => return Err(not_applied(error)),
+            };
+            by_path.insert(path.to_owned(), acl);
+        }
+        let entries = Vec::from_iter(by_path.values().flatten().flatten().cloned());
+        let logins = zk.read_logins_for(&entries).await.map_err(not_applied)?;
+        Ok(Self { by_path, logins })
     }
 
     /// Returns the ordinary ACL for a new child of `parent`.
-    pub(super) fn resolve(&self, inheritance: &Inheritance<'_>, parent: &str) -> Result<Vec<Acl>> {
+    pub(super) fn resolve(
+        &self,
+        zk: &Handle,
+        rule: &Inheritance<'_>,
+        parent: &str,
+    ) -> Result<Vec<Acl>> {
+        let error = |path: &str, kind| {
+            Error::not_applied(OpCode::GET_ACL, Some(zk.strip_chroot(path.into())), kind)
+        };
         let find = |path: &str| {
             let acl = self.by_path.get(path).map(Option::as_deref);
-            acl.ok_or_else(|| {
-                let path = self.zk.strip_chroot(path.to_owned());
-                Error::not_applied(OpCode::GET_ACL, Some(path), ErrorKind::NoNode)
-            })
+            acl.ok_or_else(|| error(path, ErrorKind::NoNode))
         };
-        let is_copy = inheritance.role.source() == AclSource::Original;
-        let has_source = is_copy || self.by_path.contains_key(inheritance.source);
-        let source = if has_source {
-            inheritance.source
-        } else {
-            parent
-        };
-        let prefers_source = inheritance.prefers_source(find(source)?, find(parent)?);
-        let deciding = if prefers_source { source } else { parent };
+        let has_source = rule.role.is_copy() || self.by_path.contains_key(rule.source);
+        let source = if has_source { rule.source } else { parent };
+        let acl = rule.resolve(find(source)?, find(parent)?);
 
-        let hint = match inheritance.follow(find(deciding)?) {
+        let needed = needed_perms(rule.role);
+        let hint = match acl.map(|acl| AclCopy::new(&acl, zk.acl(), &self.logins)) {
             None => UNREADABLE_ACL_HINT,
-            Some(InheritedAcl::Default(acl)) => return Ok(acl),
-            Some(InheritedAcl::Copy(acl)) => {
-                let copy = AclCopy::new(&acl, self.zk.acl(), &self.logins);
-                if copy.is_complete() {
-                    return Ok(copy.entries);
-                }
-                if !may_use_chosen_acl(inheritance) && may_leave_out(inheritance, &copy) {
-                    if copy.lost_perms.intersects(needed_perms(inheritance.role)) {
-                        self.zk.warn_about_hidden_acl(parent, LEFT_OUT_WARNING);
-                    }
-                    return Ok(copy.into_private_acl());
-                }
-                HIDDEN_HASH_HINT
+            Some(copy) if copy.is_complete() => return Ok(copy.entries),
+            Some(_) if may_use_chosen_acl(rule) => HIDDEN_HASH_HINT,
+            Some(copy) if !copy.has_other_logins && !copy.lost_perms.intersects(needed) => {
+                return Ok(copy.entries);
+            }
+            Some(copy) if !may_leave_out(rule, &copy) => HIDDEN_HASH_HINT,
+            Some(copy) => {
+                zk.warn_about_hidden_acl(parent, "other users cannot access the recipe's data");
+                return Ok(copy.into_private_acl());
             }
         };
-        if !may_use_chosen_acl(inheritance) {
-            return Err(acl_error(self.zk.strip_chroot(deciding.to_owned()), hint));
+        // The chosen ACL is that for an open source.
+        match rule.resolve(Some(&[]), Some(&[])) {
+            Some(chosen) if may_use_chosen_acl(rule) => {
+                zk.warn_about_hidden_acl(source, DEFAULT_ACL_WARNING);
+                Ok(chosen)
+            }
+            _ => Err(error(source, ErrorKind::NoAuth).with_hint(hint)),
         }
-        self.zk.warn_about_hidden_acl(deciding, DEFAULT_ACL_WARNING);
-        Ok(inheritance.default_acl())
     }
 }
 
-/// Whether the chosen ACL replaces one that the client cannot copy. A directory reveals no data.
+/// Whether the chosen ACL replaces one that the client cannot copy. Only directories, records and
+/// revisions have a chosen ACL here, and a directory reveals no data.
 const fn may_use_chosen_acl(inheritance: &Inheritance<'_>) -> bool {
-    use AclRole::{ClaimDirectory, Directory, ItemDirectory, JobDirectory};
-    let is_directory = matches!(
-        inheritance.role,
-        Directory | ItemDirectory | ClaimDirectory | JobDirectory
-    );
-    is_directory && !inheritance.chosen.is_empty()
+    !inheritance.chosen.is_empty()
+        && !matches!(inheritance.role, AclRole::Record | AclRole::Revision)
 }
 
 /// Whether the recipe still works without the users that are missing in the copy.
 fn may_leave_out(inheritance: &Inheritance<'_>, copy: &AclCopy) -> bool {
-    let role = inheritance.role;
-    if copy.has_other_logins && role != AclRole::Move {
-        return false;
-    }
-    let is_administrator = |perms: Perms| perms.contains(Perms::ADMIN);
-    let mut locked_out = copy.users_that_lose(needed_perms(role));
-    match role {
-        // An error would lose the history or the item, or block its queue.
-        AclRole::Revision | AclRole::Move => true,
+    match inheritance.role {
+        // An error would lose the item or the history, or block the queue.
+        AclRole::Move => true,
+        _ if copy.has_other_logins => false,
+        AclRole::Revision => true,
         AclRole::Record if !inheritance.chosen.is_empty() => true,
         // The entry of an operator is in almost every ACL.
-        AclRole::MemberPath | AclRole::Directory | AclRole::Record | AclRole::Member => {
-            locked_out.all(is_administrator)
+        role @ (AclRole::MemberPath | AclRole::Directory | AclRole::Record | AclRole::Member) => {
+            !copy.lost_by_non_admins.intersects(needed_perms(role))
         }
         // An administrator can be the consumer.
-        _ => locked_out.next().is_none(),
+        _ => false,
     }
 }
 
@@ -275,8 +244,6 @@ const fn needed_perms(role: AclRole) -> Perms {
         _ => USER_PERMS,
     }
 }
-
-const LEFT_OUT_WARNING: &str = "other users cannot access the recipe's data";
 
 const DEFAULT_ACL_WARNING: &str = "the recipe's directories get the client's default ACL";
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use zk_proto::Id;
+use zk_proto::{Acl, Id};
 
 use crate::config::{AnyCredentials, ValidatedConfig};
 use crate::error::{ErrorKind, Result};
@@ -92,6 +92,14 @@ impl Handle {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Returns the logins only if one of these entries has a hidden hash, which they can explain.
+    pub(super) async fn read_logins_for(&self, acl: &[Acl]) -> Result<Vec<Id>> {
+        if acl.iter().any(|entry| entry.id.has_hidden_hash()) {
+            return self.read_logins().await;
+        }
+        Ok(Vec::new())
     }
 
     pub(crate) fn known_logins(&self) -> MutexGuard<'_, KnownLogins> {

@@ -122,7 +122,7 @@ pub(super) async fn resolve_with_parent(mut create: Create) -> Result<Create> {
         create.parent_acl = Some(directory.clone());
         acls.by_path.insert(parent.to_owned(), Some(directory));
     }
-    Ok(create.acl(acls.resolve(&inheritance, parent)?))
+    Ok(create.acl(acls.resolve(&zk, &inheritance, parent)?))
 }
 
 /// The absolute path of the parent, if `create` is that of a contender and may create that parent.

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use zk_proto::inheritance::{Inheritance, InheritedAcl};
+use zk_proto::inheritance::Inheritance;
 use zk_proto::{Acl, Perms};
 
 use super::{AccessPolicy, AuthError, Identities, PERMS_BYTES, id_bytes};
@@ -21,7 +21,7 @@ impl AccessPolicy {
     ///
     /// # Errors
     /// [`AuthError::Invalid`] if the deciding ACL is too long, or if getACL would not show it to
-    /// the client. Otherwise as [`resolve_acl`](Self::resolve_acl) for the chosen ACL.
+    /// the client. Otherwise as [`resolve_acl`](Self::resolve_acl).
     pub(crate) fn inherit_acl(
         &self,
         who: &Identities,
@@ -41,15 +41,8 @@ impl AccessPolicy {
             let is_shown = self.authorize(who, acl, Perms::READ | Perms::ADMIN);
             is_shown.then_some(&**acl)
         });
-        let deciding = if inheritance.prefers_source(source, parent) {
-            source
-        } else {
-            parent
-        };
-        match inheritance.follow(deciding).ok_or(AuthError::Invalid)? {
-            InheritedAcl::Default(acl) => self.resolve_acl(who, acl),
-            InheritedAcl::Copy(acl) => Ok(acl),
-        }
+        let acl = inheritance.resolve(source, parent);
+        self.resolve_acl(who, acl.ok_or(AuthError::Invalid)?)
     }
 }
 

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use zk_proto::inheritance::{AclSource, Inheritance};
+use zk_proto::inheritance::Inheritance;
 use zk_proto::{Acl, ErrorCode, MultiOp};
 
 use super::{PrepProcessor, WriteContext, validate_path};
@@ -19,7 +19,7 @@ pub(super) struct DeletedAcls(Option<BTreeMap<String, SharedAcl>>);
 impl DeletedAcls {
     pub(super) fn for_multi(ops: &[MultiOp]) -> Self {
         let mut inheritances = ops.iter().filter_map(MultiOp::inheritance);
-        let has_copy = inheritances.any(|acl| acl.role.source() == AclSource::Original);
+        let has_copy = inheritances.any(|acl| acl.role.is_copy());
         Self(has_copy.then(BTreeMap::new))
     }
 
@@ -61,14 +61,15 @@ impl PrepProcessor {
         inheritance: &Inheritance<'_>,
     ) -> Result<Option<SharedAcl>, ErrorCode> {
         let path = inheritance.source;
-        let is_copy = inheritance.role.source() == AclSource::Original;
-        if path.is_empty() && !is_copy {
+        if path.is_empty() {
             return Ok(None);
         }
         validate_path(path)?;
-        let acl = self.outstanding.node(context.tree, path);
-        let acl = acl.map(|node| node.acl);
-        if !is_copy {
+        let acl = self
+            .outstanding
+            .node(context.tree, path)
+            .map(|node| node.acl);
+        if !inheritance.role.is_copy() {
             return Ok(acl);
         }
         let deleted = self.deleted_acls.0.as_ref().and_then(|acls| acls.get(path));
