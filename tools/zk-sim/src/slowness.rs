@@ -191,8 +191,12 @@ impl Simulation {
     fn leave_slow_learner_behind(&mut self) -> StageResult {
         self.narrow_one_link(self.servers.len(), SHARED_BYTES_PER_MS / 8)?;
         self.ctx.checker.stall_costs = StallCosts::default();
+        // At first, the writes wait for a voter, until it is behind by half of `syncLimit`.
         let throughput = self.run_burst(SINGLE_WRITER)?;
-        let is_fast = throughput > SHARED_BYTES_PER_MS / 2;
+        let has_stopped_waiting = throughput > SHARED_BYTES_PER_MS / 4;
+        self.require_despite_slowness(has_stopped_waiting, "the wait for a learner ends")?;
+        let throughput = self.run_burst(SINGLE_WRITER)?;
+        let is_fast = throughput > SHARED_BYTES_PER_MS * 3 / 5;
         self.require_despite_slowness(is_fast, "the fastest quorum sets the pace")?;
         self.limit_bandwidth(|_| 0);
         self.run_for(BURST_DURATION)?;
@@ -269,14 +273,21 @@ impl Simulation {
         let write = set_data(BURST_PATH, burst.value_bytes);
         let depth = PIPELINE_BYTES / burst.writer_count / burst.value_bytes;
         let end = self.ctx.now + BURST_DURATION;
-        let mut sent_count = 0;
+        let fill_pipelines = |simulation: &mut Self| -> usize {
+            let writers = simulation.clients.iter_mut().take(burst.writer_count);
+            let ctx = &mut simulation.ctx;
+            writers
+                .map(|writer| writer.fill_pipeline(ctx, &write, depth))
+                .sum()
+        };
+        fill_pipelines(self);
+        self.write_for(STEP)?;
+        // Each further write replaces one that was answered.
+        let mut answered_count = 0;
         while self.ctx.now < end {
-            for writer in self.clients.iter_mut().take(burst.writer_count) {
-                sent_count += writer.fill_pipeline(&mut self.ctx, &write, depth);
-            }
+            answered_count += fill_pipelines(self);
             self.write_for(STEP)?;
         }
-        let answered_count = sent_count.saturating_sub(depth * burst.writer_count);
         Ok((answered_count * burst.value_bytes) as u64 / BURST_DURATION.as_secs() / 1_000)
     }
 

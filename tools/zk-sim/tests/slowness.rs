@@ -11,7 +11,7 @@ fn a_slow_and_saturated_ensemble_keeps_its_leader_and_its_clients() {
 
 #[test]
 fn a_lagging_learner_costs_no_session() {
-    for seed in 0..3 {
+    for seed in 0..6 {
         assert_eq!(check_one_thin_link(seed), Ok(()), "seed {seed}");
     }
 }
