@@ -181,9 +181,9 @@
 //!
 //! # Permissions
 //!
-//! What a recipe creates is as protected as the place where it lies. [The rules for
-//! ACLs](guide::acl_rules) have the permissions of each recipe, the ACLs of its znodes, and the
-//! places of its markers.
+//! A recipe's znodes inherit the ACL of its path, and a new path inherits that of its nearest
+//! ancestor. [The rules for ACLs](guide::acl_rules) have the permissions of each recipe, the ACLs
+//! of its znodes, and the places of its markers.
 //!
 //! # Compatibility
 //!

@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 use zk_client::{Connect, Transport, async_trait};
-use zk_proto::inheritance::Inheritance;
+use zk_proto::inheritance::AclInheritance;
 use zk_proto::path::parent_of;
 use zk_proto::{
     Acl, ConnectResponse, Create, CreateMode, ErrorCode, ExtendedOp, MultiOp, MultiResult, OpCode,
@@ -343,7 +343,7 @@ impl NetworkState {
         path: &str,
         sent: &[Acl],
     ) -> Option<Vec<Acl>> {
-        if Inheritance::parse(sent).is_none() {
+        if AclInheritance::parse(sent).is_none() {
             return Some(sent.to_vec());
         }
         let mut connections = self.connections.iter_mut().rev();

@@ -14,14 +14,14 @@ use super::run::LifecycleStep::{self, Check, Prepare, Start, Stop, Work};
 use super::run::{TableCell, TestRun};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Scheme {
+enum LoginScheme {
     Digest,
     Sasl,
 }
 
-/// What the operator protects, and when.
+/// The znodes that the operator protects, and the time of that change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Protection {
+enum ProtectedZnodes {
     /// An ancestor. The recipe's path and its parent are missing.
     Ancestor,
     /// The recipe's path, below an open parent. The subject has only the rights of its role.
@@ -33,9 +33,9 @@ enum Protection {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Setup {
-    scheme: Scheme,
-    protection: Protection,
+struct AclSetup {
+    scheme: LoginScheme,
+    protection: ProtectedZnodes,
     is_subject_admin: bool,
     is_peer_admin: bool,
     /// Whether a user must copy an ACL whose hashes it cannot read.
@@ -46,17 +46,17 @@ struct Setup {
 /// keeps its promise. With hidden hashes, that takes a default ACL. Without one, the recipe may
 /// refuse to work, but it opens nothing, and accepts no item that a user cannot read.
 pub(super) fn each_user_has_its_rights(cell: &mut TableCell) -> Result<Verdict> {
-    use Protection::{Ancestor, Late, NewReader, Path};
-    for scheme in [Scheme::Digest, Scheme::Sasl] {
+    use ProtectedZnodes::{Ancestor, Late, NewReader, Path};
+    for scheme in [LoginScheme::Digest, LoginScheme::Sasl] {
         for protection in [Ancestor, Path, Late, NewReader] {
             let [is_subject_admin, is_peer_admin] = [1, 2].map(|bit| cell.seed() & bit != 0);
             let are_admins = is_subject_admin && is_peer_admin;
-            let setup = Setup {
+            let setup = AclSetup {
                 scheme,
                 protection,
                 is_subject_admin,
                 is_peer_admin,
-                hides_hashes: scheme == Scheme::Digest && !cell.has_extensions && !are_admins,
+                hides_hashes: scheme == LoginScheme::Digest && !cell.has_extensions && !are_admins,
             };
             let recipe = cell.recipe_type().to_owned();
             let mut result = cell.run(async |run| check_cycle(run, &recipe, setup).await);
@@ -69,8 +69,8 @@ pub(super) fn each_user_has_its_rights(cell: &mut TableCell) -> Result<Verdict> 
     Ok(Passed)
 }
 
-async fn check_cycle(mut run: TestRun, recipe: &str, setup: Setup) -> Result<()> {
-    let users = Users::connect(&mut run, recipe, setup).await?;
+async fn check_cycle(mut run: TestRun, recipe: &str, setup: AclSetup) -> Result<()> {
+    let users = ProbingClients::connect(&mut run, recipe, setup).await?;
     if setup.hides_hashes {
         for actor in run.both_actors() {
             actor.zk = actor
@@ -79,7 +79,10 @@ async fn check_cycle(mut run: TestRun, recipe: &str, setup: Setup) -> Result<()>
         }
     }
     run.steps(&[Prepare, Start]).await?;
-    if matches!(setup.protection, Protection::Late | Protection::NewReader) {
+    if matches!(
+        setup.protection,
+        ProtectedZnodes::Late | ProtectedZnodes::NewReader
+    ) {
         for path in users.protected_paths(&run) {
             let set = users.operator.set_acl(path, users.acl.clone());
             set.into_future().optional().await?;
@@ -97,16 +100,16 @@ async fn check_cycle(mut run: TestRun, recipe: &str, setup: Setup) -> Result<()>
     Ok(())
 }
 
-async fn check_refusal(mut run: TestRun, recipe: &str, mut setup: Setup) -> Result<()> {
+async fn check_refusal(mut run: TestRun, recipe: &str, mut setup: AclSetup) -> Result<()> {
     // The recipe that writes for such a reader has a row of its own.
     if run.recipe.properties().only_reads {
         return Ok(());
     }
-    if setup.protection != Protection::Path {
-        setup.protection = Protection::Ancestor;
+    if setup.protection != ProtectedZnodes::Path {
+        setup.protection = ProtectedZnodes::Ancestor;
     }
     // A recipe never leaves out the reader, so the operator is the user whom it could miss.
-    let users = Users::connect(&mut run, recipe, setup).await?;
+    let users = ProbingClients::connect(&mut run, recipe, setup).await?;
     let mut acl = users.acl.clone();
     acl.retain(|entry| entry.id != setup.id(READER));
     users.operator.set_acl(&*users.top, acl).await?;
@@ -138,7 +141,7 @@ async fn check_refusal(mut run: TestRun, recipe: &str, mut setup: Setup) -> Resu
 }
 
 /// The clients beside the two actors.
-struct Users {
+struct ProbingClients {
     operator: Client,
     reader: Client,
     /// Has no login, or that of the former reader.
@@ -149,9 +152,9 @@ struct Users {
     acl: Vec<Acl>,
 }
 
-impl Users {
+impl ProbingClients {
     /// Also gives the actors their logins and their path.
-    async fn connect(run: &mut TestRun, recipe: &str, setup: Setup) -> Result<Self> {
+    async fn connect(run: &mut TestRun, recipe: &str, setup: AclSetup) -> Result<Self> {
         let mut seed = run.client.session().id().0.cast_unsigned();
         let mut connect = |user: Option<&str>, role| {
             seed += 1;
@@ -159,12 +162,16 @@ impl Users {
             let builder = builder.connector(run.network.connector(role));
             match (user.map(user_name), setup.scheme) {
                 (None, _) => builder,
-                (Some(name), Scheme::Digest) => builder.auth("digest", format!("{name}:secret")),
-                (Some(name), Scheme::Sasl) => builder.sasl(ClientLogin::digest_md5(name, "secret")),
+                (Some(name), LoginScheme::Digest) => {
+                    builder.auth("digest", format!("{name}:secret"))
+                }
+                (Some(name), LoginScheme::Sasl) => {
+                    builder.sasl(ClientLogin::digest_md5(name, "secret"))
+                }
             }
             .connect()
         };
-        let has_former_reader = setup.protection == Protection::NewReader;
+        let has_former_reader = setup.protection == ProtectedZnodes::NewReader;
         let stranger = connect(has_former_reader.then_some(FORMER), Role::Peer).await?;
         let operator = connect(Some(OPERATOR), Role::Peer).await?;
         let reader = connect(Some(READER), Role::Peer).await?;
@@ -173,7 +180,7 @@ impl Users {
 
         let top = join(&run.root, "shop");
         let (path, subject_perms) = match setup.protection {
-            Protection::Path => (top.clone(), role_perms(run, recipe)),
+            ProtectedZnodes::Path => (top.clone(), role_perms(run, recipe)),
             _ => (join(&top, "team/recipe"), Perms::ALL - Perms::ADMIN),
         };
         // These descriptions put a recipe at a child of the path, which needs more than its role.
@@ -183,9 +190,9 @@ impl Users {
         };
         let acl = setup.acl(subject_perms, READER);
         let first_acl = match setup.protection {
-            Protection::Ancestor | Protection::Path => acl.clone(),
-            Protection::Late => vec![Acl::open()],
-            Protection::NewReader => setup.acl(subject_perms, FORMER),
+            ProtectedZnodes::Ancestor | ProtectedZnodes::Path => acl.clone(),
+            ProtectedZnodes::Late => vec![Acl::open()],
+            ProtectedZnodes::NewReader => setup.acl(subject_perms, FORMER),
         };
         operator.create(&*top, "").acl(first_acl).await?;
         for (actor, zk) in run.both_actors().into_iter().zip([&subject, &peer]) {
@@ -209,7 +216,7 @@ impl Users {
     }
 }
 
-impl Setup {
+impl AclSetup {
     fn acl(self, subject_perms: Perms, reader: &str) -> Vec<Acl> {
         let admin = |is_admin| {
             if is_admin {
@@ -232,8 +239,8 @@ impl Setup {
 
     fn id(self, user: &str) -> Id {
         match self.scheme {
-            Scheme::Digest => Id::new("digest", user),
-            Scheme::Sasl => Id::new("sasl", user_name(user)),
+            LoginScheme::Digest => Id::new("digest", user),
+            LoginScheme::Sasl => Id::new("sasl", user_name(user)),
         }
     }
 }

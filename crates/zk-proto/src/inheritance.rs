@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use crate::acl::public_perms;
 use crate::{Acl, Id, Perms};
 
-/// What a new znode is to its recipe. The numbers are those on the wire.
+/// The purpose of a new znode in its recipe. A request carries the number of the role.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AclRole {
     /// A recipe's path, or one of its parents.
@@ -100,7 +100,7 @@ impl AclRole {
 /// An ACL that follows another znode. Layout: an entry with the scheme `inherit`, the role as its
 /// permissions and the source as its id, and then the entries of the chosen ACL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Inheritance<'a> {
+pub struct AclInheritance<'a> {
     /// Decides how the znode follows its source.
     pub role: AclRole,
     /// The absolute path of the recipe or of the original. Empty if only the parent counts.
@@ -111,7 +111,7 @@ pub struct Inheritance<'a> {
     pub withholds_write: bool,
 }
 
-impl<'a> Inheritance<'a> {
+impl<'a> AclInheritance<'a> {
     /// Returns `None` for an ordinary ACL, and for an unknown role.
     #[must_use]
     pub fn parse(acl: &'a [Acl]) -> Option<Self> {

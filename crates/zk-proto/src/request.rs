@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use crate::acl::decode_acls;
-use crate::inheritance::Inheritance;
+use crate::inheritance::AclInheritance;
 use crate::{
     Acl, DecodeError, ExtendedOp, List, OpCode, PageRequest, Reader, Record, Writer, Xid, Zxid,
 };
@@ -258,9 +258,9 @@ impl From<ExtendedOp> for MultiOp {
 impl MultiOp {
     /// The ACL of an ordinary create, if it follows another znode.
     #[must_use]
-    pub fn inheritance(&self) -> Option<Inheritance<'_>> {
+    pub fn inheritance(&self) -> Option<AclInheritance<'_>> {
         match self {
-            Self::Create(create) => Inheritance::parse(&create.acl),
+            Self::Create(create) => AclInheritance::parse(&create.acl),
             _ => None,
         }
     }
@@ -573,12 +573,12 @@ impl Request {
         }
     }
 
-    /// Whether a create or a setACL of this request has an [`Inheritance`].
+    /// Whether a create or a setACL of this request has an [`AclInheritance`].
     #[must_use]
     pub fn inherits_acl(&self) -> bool {
         match self {
             Self::Create(Create { acl, .. }) | Self::SetAcl { acl, .. } => {
-                Inheritance::parse(acl).is_some()
+                AclInheritance::parse(acl).is_some()
             }
             Self::Multi(ops) => ops.iter().any(|op| op.inheritance().is_some()),
             _ => false,

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 use crate::CertificateInfo;
-use crate::trust_flag::{Direction, TrustFlag};
+use crate::trust_flag::{IoDirection, TrustFlag};
 
 /// A TCP connection with or without TLS. With TLS, written bytes may stay in a buffer of up to
 /// 64 KiB until the stream is flushed.
@@ -94,7 +94,7 @@ impl MaybeTlsStream {
             Self::Plain(stream) => stream.poll_read_ready(context),
             Self::Tls(tls) => tls
                 .trust
-                .poll_if_trusted(Direction::Read, context, |context| {
+                .poll_if_trusted(IoDirection::Read, context, |context| {
                     Pin::new(&mut tls.stream)
                         .poll_fill_buf(context)
                         .map_ok(drop)
@@ -115,7 +115,7 @@ macro_rules! delegate {
     ($direction:ident, $self:ident.$method:ident($context:ident $(, $argument:ident)*)) => {
         match $self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).$method($context $(, $argument)*),
-            Self::Tls(tls) => tls.trust.poll_if_trusted(Direction::$direction, $context, |context| {
+            Self::Tls(tls) => tls.trust.poll_if_trusted(IoDirection::$direction, $context, |context| {
                 Pin::new(&mut tls.stream).$method(context $(, $argument)*)
             }),
         }

@@ -8,7 +8,7 @@ use futures::task::AtomicWaker;
 
 /// Different tasks can read and write one stream.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Direction {
+pub(crate) enum IoDirection {
     Read,
     Write,
 }
@@ -33,7 +33,7 @@ impl TrustFlag {
     /// Polls an operation of the stream, unless the trust is withdrawn.
     pub(crate) fn poll_if_trusted<T>(
         &self,
-        direction: Direction,
+        direction: IoDirection,
         context: &mut Context<'_>,
         poll: impl FnOnce(&mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
@@ -41,8 +41,8 @@ impl TrustFlag {
         let result = poll(context);
         if result.is_pending() {
             match direction {
-                Direction::Read => self.reader.register(context.waker()),
-                Direction::Write => self.writer.register(context.waker()),
+                IoDirection::Read => self.reader.register(context.waker()),
+                IoDirection::Write => self.writer.register(context.waker()),
             }
             // A withdrawal before the registration has woken nobody.
             self.check()?;

@@ -34,8 +34,9 @@ impl QueueState {
 }
 
 async fn inherit_if_open(zk: &Handle, queue: &str, directory: &str) -> zk_client::Result<()> {
-    let [queue_acl, acl] = [queue, directory].map(|path| zk.get_acl(path).into_future());
-    let ((queue_acl, _), (acl, stat)) = try_join(queue_acl, acl).await?;
+    let read_queue = zk.get_acl(queue).into_future();
+    let read_directory = zk.get_acl(directory).into_future();
+    let ((queue_acl, _), (acl, stat)) = try_join(read_queue, read_directory).await?;
     if is_open(&queue_acl) || acl != [Acl::open()] {
         return Ok(());
     }

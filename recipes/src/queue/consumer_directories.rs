@@ -23,7 +23,8 @@ impl QueueState {
         if !self.zk.copies_acls() {
             return Ok(());
         }
-        let (zk, path) = (self.zk.retrying(), parent_of(&self.path));
+        let zk = self.zk.retrying();
+        let path = parent_of(&self.path);
         let ensure = |directory: JobDirectory| zk.ensure(child_path(path, directory.name()));
         match try_join_all(JobDirectory::ALL.map(ensure)).await {
             Err(error) if !matches!(error.kind(), NoAuth | QuotaExceeded) => Err(error.into()),
@@ -50,7 +51,8 @@ impl QueueState {
                 Err(error) if error.kind() == ErrorKind::NoNode => zk.get_acl(&*self.path).await?,
                 acl => acl?,
             };
-            let (queue, inner) = (&self.path, child_path(&self.path, INNER_CLAIMS));
+            let queue = &self.path;
+            let inner = child_path(queue, INNER_CLAIMS);
             if !has_consumer_without_hashes(&acl) {
                 return Ok(());
             }

@@ -303,7 +303,8 @@ impl UnclaimedItems {
                 // A changed ACL may have hidden the events.
                 self.items.is_outdated = true;
                 self.claims.is_outdated = true;
-                let (zk, directory) = (self.queue.zk.until_answered(), self.queue.claims_path());
+                let zk = self.queue.zk.until_answered();
+                let directory = self.queue.claims_path();
                 Box::pin(self.queue.protect_claims(&zk, &directory)).await?;
             }
         }

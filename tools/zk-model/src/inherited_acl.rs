@@ -1,6 +1,6 @@
 //! The ACL of a znode that a recipe creates. The clients of the model have no logins.
 
-use zk_proto::inheritance::Inheritance;
+use zk_proto::inheritance::AclInheritance;
 use zk_proto::{Acl, ErrorCode, Perms};
 
 use super::write::TxnDraft;
@@ -8,7 +8,7 @@ use super::write::TxnDraft;
 impl TxnDraft<'_> {
     /// The ACL that a request means. `parent` is that of a new znode, or the znode of a setACL.
     pub(super) fn resolve_acl(&self, acl: &[Acl], parent: &str) -> Result<Vec<Acl>, ErrorCode> {
-        let Some(inheritance) = Inheritance::parse(acl) else {
+        let Some(inheritance) = AclInheritance::parse(acl) else {
             return Ok(acl.to_vec());
         };
         let source = self.existing_node(inheritance.source).ok();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::runtime;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use zk_proto::inheritance::{AclRole, Inheritance};
+use zk_proto::inheritance::{AclInheritance, AclRole};
 use zk_proto::path::parent_of;
 use zk_proto::{Acl, Stat, Zxid};
 
@@ -199,7 +199,7 @@ impl Handle {
     /// Returns an ACL that follows the znode `original` whatever ACL is chosen, for a request.
     #[must_use]
     pub fn acl_like(&self, original: &str, role: AclRole) -> Vec<Acl> {
-        let inheritance = Inheritance {
+        let inheritance = AclInheritance {
             role,
             source: &self.prepend_chroot_unchecked(original.to_owned()),
             chosen: &[],
@@ -267,7 +267,7 @@ impl Handle {
     }
 
     /// Returns `None` if the chosen ACL wins.
-    pub(crate) fn inheritance(&self, role: AclRole) -> Option<Inheritance<'_>> {
+    pub(crate) fn inheritance(&self, role: AclRole) -> Option<AclInheritance<'_>> {
         let is_path = matches!(role, AclRole::Path | AclRole::MemberPath);
         let chosen = match self.has_chosen_acl() {
             true if is_path || role.is_leaf() => return None,
@@ -275,7 +275,7 @@ impl Handle {
             false => &[],
         };
         let source = self.acl_source().filter(|_| !is_path);
-        Some(Inheritance {
+        Some(AclInheritance {
             role,
             source: source.unwrap_or_default(),
             chosen,

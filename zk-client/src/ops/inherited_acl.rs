@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use zk_proto::inheritance::{AclRole, Inheritance, USER_PERMS};
+use zk_proto::inheritance::{AclInheritance, AclRole, USER_PERMS};
 use zk_proto::path::parent_of;
 use zk_proto::{Acl, ErrorCode, Id, MultiOp, MultiResult, OpCode, Perms, Request, Response};
 
@@ -92,7 +92,7 @@ async fn resolve_request(zk: &Handle, request: &mut Request) -> Result<()> {
 /// Returns the ordinary ACL for a new child of the absolute path `parent`. Fails with
 /// [`ErrorKind::NoNode`] if that is missing.
 pub(super) async fn resolve_acl(zk: &Handle, acl: &[Acl], parent: &str) -> Result<Vec<Acl>> {
-    let Some(inheritance) = Inheritance::parse(acl) else {
+    let Some(inheritance) = AclInheritance::parse(acl) else {
         return Ok(acl.to_vec());
     };
     let acls = VisibleAcls::read(zk, &[(inheritance, parent)]).await?;
@@ -109,7 +109,7 @@ async fn resolve_multi(zk: &Handle, ops: &mut [MultiOp]) -> Result<()> {
         let MultiOp::Create(create) = op else {
             continue;
         };
-        if let Some(inheritance) = Inheritance::parse(&create.acl) {
+        if let Some(inheritance) = AclInheritance::parse(&create.acl) {
             let resolved = acls.resolve(zk, &inheritance, parent_of(&create.path));
             create.acl = resolved.map_err(|error| {
                 // A server would report a missing original at the operation that deletes it.
@@ -134,7 +134,7 @@ pub(super) struct VisibleAcls {
 
 impl VisibleAcls {
     /// Reads the source and the parent of each new znode, in one round trip.
-    pub(super) async fn read(zk: &Handle, targets: &[(Inheritance<'_>, &str)]) -> Result<Self> {
+    pub(super) async fn read(zk: &Handle, targets: &[(AclInheritance<'_>, &str)]) -> Result<Self> {
         let reader = zk.without_chroot().with_recovery(true);
         // An item must follow a change that another server has reported as done. A lock does not
         // wait for the leader twice.
@@ -173,7 +173,7 @@ impl VisibleAcls {
     pub(super) fn resolve(
         &self,
         zk: &Handle,
-        rule: &Inheritance<'_>,
+        rule: &AclInheritance<'_>,
         parent: &str,
     ) -> Result<Vec<Acl>> {
         let error = |path: &str, kind| {
@@ -214,13 +214,13 @@ impl VisibleAcls {
 
 /// Whether the chosen ACL replaces one that the client cannot copy. Only directories, records and
 /// revisions have a chosen ACL here, and a directory reveals no data.
-const fn may_use_chosen_acl(inheritance: &Inheritance<'_>) -> bool {
+const fn may_use_chosen_acl(inheritance: &AclInheritance<'_>) -> bool {
     !inheritance.chosen.is_empty()
         && !matches!(inheritance.role, AclRole::Record | AclRole::Revision)
 }
 
 /// Whether the recipe still works without the users that are missing in the copy.
-fn may_leave_out(inheritance: &Inheritance<'_>, copy: &AclCopy) -> bool {
+fn may_leave_out(inheritance: &AclInheritance<'_>, copy: &AclCopy) -> bool {
     match inheritance.role {
         // An error would lose the item or the history, or block the queue.
         AclRole::Move => true,

@@ -2,7 +2,7 @@
 
 use std::sync::{MutexGuard, PoisonError};
 
-use zk_proto::inheritance::{AclRole, Inheritance, withhold_write};
+use zk_proto::inheritance::{AclInheritance, AclRole, withhold_write};
 use zk_proto::path::parent_of;
 use zk_proto::{OpCode, Stat};
 
@@ -87,7 +87,7 @@ fn prepare_parent(zk: &Handle, create: &Create, path: &str, level: usize) -> Cre
         role => role,
     };
     let acl = match role.and_then(|role| zk.inheritance(role)) {
-        Some(inheritance) => Inheritance {
+        Some(inheritance) => AclInheritance {
             withholds_write,
             ..inheritance
         }
@@ -108,8 +108,9 @@ fn prepare_parent(zk: &Handle, create: &Create, path: &str, level: usize) -> Cre
 pub(super) async fn resolve_with_parent(mut create: Create) -> Result<Create> {
     let zk = create.handle.clone();
     let path = create.prepare(None)?.path().to_owned();
-    let (acl, parent) = (create.acl_at(&path), parent_of(&path));
-    let Some(inheritance) = Inheritance::parse(&acl) else {
+    let acl = create.acl_at(&path);
+    let parent = parent_of(&path);
+    let Some(inheritance) = AclInheritance::parse(&acl) else {
         return Ok(create);
     };
     let mut acls = VisibleAcls::read(&zk, &[(inheritance, parent)]).await?;

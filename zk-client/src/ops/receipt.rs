@@ -26,10 +26,8 @@ impl Txn {
                 applied => return Ok((applied?, zk.acl().to_vec())),
             }
         }
-        match (
-            apply(self.clone().with_handle(zk.with_receipt_acl(&acl))).await,
-            refusal,
-        ) {
+        let with_source_acl = self.clone().with_handle(zk.with_receipt_acl(&acl));
+        match (apply(with_source_acl).await, refusal) {
             // The client may not read the source's ACL, or the source is gone.
             (Err(error), Some(refusal))
                 if matches!(error.kind(), ErrorKind::NoAuth | ErrorKind::NoNode)

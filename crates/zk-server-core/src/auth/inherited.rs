@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use zk_proto::inheritance::Inheritance;
+use zk_proto::inheritance::AclInheritance;
 use zk_proto::{Acl, Perms};
 
 use super::{AccessPolicy, AuthError, Identities, PERMS_BYTES, id_bytes};
@@ -25,7 +25,7 @@ impl AccessPolicy {
     pub(crate) fn inherit_acl(
         &self,
         who: &Identities,
-        inheritance: &Inheritance<'_>,
+        inheritance: &AclInheritance<'_>,
         source: Option<&SharedAcl>,
         parent: &SharedAcl,
     ) -> Result<Vec<Acl>, AuthError> {
@@ -37,10 +37,9 @@ impl AccessPolicy {
         let pairs = source.len() * parent.len();
         self.acl_entries_compared.set(compared + pairs);
 
-        let [source, parent] = [source, parent].map(|acl| {
-            let is_shown = self.authorize(who, acl, Perms::READ | Perms::ADMIN);
-            is_shown.then_some(&**acl)
-        });
+        let is_shown = |acl: &&SharedAcl| self.authorize(who, acl, Perms::READ | Perms::ADMIN);
+        let source = Some(source).filter(is_shown).map(|acl| &**acl);
+        let parent = Some(parent).filter(is_shown).map(|acl| &**acl);
         let acl = inheritance.resolve(source, parent);
         self.resolve_acl(who, acl.ok_or(AuthError::Invalid)?)
     }

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use zk_proto::inheritance::Inheritance;
+use zk_proto::inheritance::AclInheritance;
 use zk_proto::{Acl, ErrorCode, MultiOp};
 
 use super::{PrepProcessor, WriteContext, validate_path};
@@ -39,8 +39,9 @@ impl PrepProcessor {
         acl: Vec<Acl>,
         parent: &str,
     ) -> Result<Vec<Acl>, ErrorCode> {
-        let (policy, who) = (context.policy, context.identities);
-        let resolved = match Inheritance::parse(&acl) {
+        let policy = context.policy;
+        let who = context.identities;
+        let resolved = match AclInheritance::parse(&acl) {
             None => policy.resolve_acl(who, acl),
             Some(inheritance) => {
                 let source = self.find_source_acl(context, &inheritance)?;
@@ -58,7 +59,7 @@ impl PrepProcessor {
     fn find_source_acl(
         &mut self,
         context: &WriteContext<'_>,
-        inheritance: &Inheritance<'_>,
+        inheritance: &AclInheritance<'_>,
     ) -> Result<Option<SharedAcl>, ErrorCode> {
         let path = inheritance.source;
         if path.is_empty() {

@@ -1,4 +1,4 @@
-//! Who may change the znodes in `/zookeeper` (ADR 45).
+//! Authorizes changes of the znodes in `/zookeeper` (ADR 45).
 //!
 //! These znodes begin with the open ACL, and the tools create quotas with it. So that ACL shows no
 //! decision of an operator, and a change that it allows needs a further permission:

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use zk_proto::inheritance::Inheritance;
+use zk_proto::inheritance::AclInheritance;
 use zk_proto::path::{join, split};
 use zk_proto::{
     Acl, ChildEntry, Create, CreateMode, EphemeralOwner, ErrorCode, MultiOp, OpCode, Perms, Take,
@@ -59,7 +59,7 @@ impl TakeSearch {
         // The length of the claims decides how many fit into the transaction.
         let mut acl = take.claim_acl.clone().unwrap_or_default();
         if let Some(claims) = &take.claims
-            && Inheritance::parse(&acl).is_some()
+            && AclInheritance::parse(&acl).is_some()
         {
             acl = prep.resolve_acl(context, acl, claims)?;
         }

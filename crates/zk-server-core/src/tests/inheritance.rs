@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use alloc::{format, vec};
 
-use zk_proto::inheritance::{AclRole, Inheritance};
+use zk_proto::inheritance::{AclInheritance, AclRole};
 use zk_proto::{Acl, ErrorCode, MultiOp, Perms, Request, Response};
 
 use super::standalone::{StandaloneClient, StandaloneHarness};
@@ -15,7 +15,8 @@ const CD: i32 = CREATE | Perms::DELETE.0;
 const CW: i32 = CREATE | Perms::WRITE.0;
 const CDRW: i32 = CR | CD | CW;
 
-/// What a role adds: a user with all of the first permissions also gets the second ones.
+/// The permissions that a role adds. Each pair has the permissions that a user needs on the source,
+/// and those that the user then gains.
 fn additions(role: AclRole) -> &'static [(i32, i32)] {
     match role {
         AclRole::Path | AclRole::JobDirectory | AclRole::Record | AclRole::Revision => {
@@ -29,7 +30,7 @@ fn additions(role: AclRole) -> &'static [(i32, i32)] {
 }
 
 fn inherit(role: AclRole, source: &str) -> Vec<Acl> {
-    let inheritance = Inheritance {
+    let inheritance = AclInheritance {
         role,
         source,
         chosen: &[],

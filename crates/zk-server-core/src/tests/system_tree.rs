@@ -24,12 +24,12 @@ const LIMITS: &str = "/zookeeper/quota/apps/shop/zookeeper_limits";
 /// else in both. An ACL in `/zookeeper` can name `delegate`.
 const USERS: [&str; 6] = ["super", "root", "owner", "writer", "delegate", "anonymous"];
 
-struct Fixture {
+struct SystemTreeFixture {
     harness: StandaloneHarness,
     super_user: StandaloneClient,
 }
 
-impl Fixture {
+impl SystemTreeFixture {
     fn new() -> Self {
         let mut harness = StandaloneHarness::with_config_change(|config| {
             config.auth.super_digest = Some(digest_of("super"));
@@ -155,7 +155,7 @@ fn each_change_of_the_system_tree_is_authorized_as_the_rule_says() {
     ];
     for bits in 0..8 {
         let [protects_root, protects_path, delegates] = [1, 2, 4].map(|bit| bits & bit != 0);
-        let mut fixture = Fixture::new();
+        let mut fixture = SystemTreeFixture::new();
         for (is_protected, path, administrator) in [
             (protects_root, "/", "root"),
             (protects_path, "/apps/shop", "owner"),
@@ -194,7 +194,7 @@ fn each_change_of_the_system_tree_is_authorized_as_the_rule_says() {
 
 #[test]
 fn a_protected_root_protects_the_acls_of_the_system_tree_and_no_similar_path() {
-    let mut fixture = Fixture::new();
+    let mut fixture = SystemTreeFixture::new();
     fixture.reset("/zookeeper2/a", true);
     fixture.protect("/", "root");
     let [anonymous, root] = ["anonymous", "root"].map(|user| fixture.connect(user));
@@ -217,7 +217,7 @@ fn a_protected_root_protects_the_acls_of_the_system_tree_and_no_similar_path() {
 
 #[test]
 fn an_owner_creates_and_deletes_the_directories_of_its_quota_but_takes_none_over() {
-    let mut fixture = Fixture::new();
+    let mut fixture = SystemTreeFixture::new();
     fixture.protect("/apps", "root");
     fixture.protect("/apps/shop", "owner");
     let owner = fixture.connect("owner");
@@ -244,7 +244,7 @@ fn an_owner_creates_and_deletes_the_directories_of_its_quota_but_takes_none_over
 
 #[test]
 fn a_root_that_every_address_administers_counts_as_open() {
-    let mut fixture = Fixture::new();
+    let mut fixture = SystemTreeFixture::new();
     fixture.protect("/apps/shop", "owner");
     fixture.reset(LIMITS, false);
     let acl = vec![acl_entry(Perms::ALL, "ip", "0.0.0.0/0")];
@@ -257,7 +257,7 @@ fn a_root_that_every_address_administers_counts_as_open() {
 #[test]
 fn an_uncommitted_protection_applies_to_the_next_quota() {
     for path in ["/", "/apps/shop"] {
-        let mut fixture = Fixture::new();
+        let mut fixture = SystemTreeFixture::new();
         fixture.reset(LIMITS, false);
         let anonymous = fixture.connect("anonymous");
         let protection = set_acl_request(path, acl_of("owner"));
@@ -271,7 +271,7 @@ fn an_uncommitted_protection_applies_to_the_next_quota() {
 
 #[test]
 fn a_tenant_cannot_leave_a_quota_by_creating_its_own() {
-    let mut fixture = Fixture::new();
+    let mut fixture = SystemTreeFixture::new();
     fixture.protect("/apps", "root");
     fixture.protect("/apps/shop", "owner");
     let [owner, root] = ["owner", "root"].map(|user| fixture.connect(user));
