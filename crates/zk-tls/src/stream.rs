@@ -115,9 +115,11 @@ macro_rules! delegate {
     ($direction:ident, $self:ident.$method:ident($context:ident $(, $argument:ident)*)) => {
         match $self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).$method($context $(, $argument)*),
-            Self::Tls(tls) => tls.trust.poll_if_trusted(IoDirection::$direction, $context, |context| {
-                Pin::new(&mut tls.stream).$method(context $(, $argument)*)
-            }),
+            Self::Tls(tls) => {
+                tls.trust.poll_if_trusted(IoDirection::$direction, $context, |context| {
+                    Pin::new(&mut tls.stream).$method(context $(, $argument)*)
+                })
+            }
         }
     };
 }
