@@ -1,13 +1,17 @@
 //! The parsers of names and of jobs, for tools that show what the recipes have created, such as the
 //! web console. These items can change in any release.
 
+pub use crate::config::local_file::Replacement;
+pub use crate::config::merge::{MergedValue, find_repeated_key, merge_layers, parse_fields};
+pub use crate::config::notes::{StoredNote, read_note};
 pub use crate::config::report::read_config_reports;
 pub use crate::job_queue::actions::{JobAction, JobProgress, change_all_jobs, change_listed_jobs};
 pub use crate::job_queue::actions_by_id::{JobOutcome, JobOutcomes, change_jobs_by_id};
 pub use crate::job_queue::inspection::estimate_job_stats;
 pub use crate::job_queue::record::parse_job_record;
 pub use crate::layout::config::{
-    CONFIG_HISTORY, CONFIG_REPORTS, CONFIG_STAGED, is_config_history, is_config_report,
+    CONFIG_HISTORY, CONFIG_NOTES, CONFIG_REPORTS, CONFIG_ROSTER, CONFIG_STAGED, Note,
+    StagedSummary, describe_staged_value, is_config_history, is_config_report,
     is_config_report_node, is_config_revision, is_staged_value, parse_revision_name,
 };
 pub use crate::layout::{

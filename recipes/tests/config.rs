@@ -209,7 +209,7 @@ async fn a_program_starts_with_the_last_valid_value_without_a_server() {
     or_timeout(store.publish(&service_limits(2))).await.unwrap();
     wait_for_limit(&mut config, 2).await;
     let file = std::fs::read(directory.path().join("limits.json")).unwrap();
-    assert_eq!(file, br#"{"connections":2}"#);
+    assert!(file.ends_with(b"\n{\"connections\":2}"));
 }
 
 #[tokio::test]
@@ -301,7 +301,8 @@ async fn the_file_keeps_its_mode_and_unknown_fields_and_hides_no_newer_value() {
             or_timeout(config.ready()).await.unwrap().connections,
             connections
         );
-        assert_eq!(fs::read_to_string(&file).unwrap(), value.to_string());
+        let content = fs::read_to_string(&file).unwrap();
+        assert_eq!(content.split_once('\n').unwrap().1, value.to_string());
         assert_eq!(
             fs::metadata(&file).unwrap().permissions().mode() & 0o777,
             mode
@@ -505,7 +506,7 @@ async fn options_from_a_file_take_a_decoder_and_a_check() {
 
     zk.set("/c", "two").await.unwrap();
     wait_for_condition(|| config.current().as_deref() == Some(&3)).await;
-    assert_eq!(std::fs::read(file).unwrap(), b"two");
+    assert!(std::fs::read(file).unwrap().ends_with(b"\ntwo"));
 }
 
 /// The ways in which another editor can write the value 3.

@@ -184,7 +184,7 @@ async fn a_deleted_value_is_never_revived() {
     let copy = directory.path().join("c.deleted");
     wait_for_condition(|| copy.exists()).await;
     assert!(run_until_blocked(&zk, config.ready()).await.is_none());
-    assert_eq!(std::fs::read(copy).unwrap(), b"4");
+    assert!(std::fs::read(copy).unwrap().ends_with(b"\n4"));
 
     publish_all(&zk, [0]).await;
     assert!(first_value(&zk, options()).await.is_err());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use zk_client::{Acl, Client, Id, Perms};
-use zk_recipes::config::{ConfigOptions, RolloutError};
+use zk_recipes::config::{ConfigOptions, ConfigStoreOptions, RolloutError};
 use zk_recipes::{Config, ConfigStore, Error};
 use zk_testkit::{FrameContent, OpCode};
 
@@ -13,10 +13,10 @@ use crate::common::{
 };
 use crate::rights::connect_user;
 
-const LONG_WAIT: Duration = Duration::from_secs(600);
+pub(crate) const LONG_WAIT: Duration = Duration::from_secs(600);
 
 /// Starts an instance that rejects values above `max`.
-fn start_instance(zk: &Client, name: &str, max: u32) -> Config<u32> {
+pub(crate) fn start_instance(zk: &Client, name: &str, max: u32) -> Config<u32> {
     let check = move |value: &u32| match *value <= max {
         true => Ok(()),
         false => Err(format!("more than {max}")),
@@ -25,15 +25,17 @@ fn start_instance(zk: &Client, name: &str, max: u32) -> Config<u32> {
     Config::with_options(zk, "/c", options.check(check))
 }
 
-/// Returns a store that has published the value 1, as revision 1.
-async fn publish_twice(zk: &Client) -> ConfigStore<u32> {
-    let store = ConfigStore::new(zk, "/c");
+/// Returns a store that has published the value 1, as revision 1. Instances confirm its values at
+/// once.
+pub(crate) async fn publish_twice(zk: &Client) -> ConfigStore<u32> {
+    let options = ConfigStoreOptions::default().min_ready(Duration::ZERO);
+    let store = ConfigStore::with_options(zk, "/c", options);
     store.publish(&0).await.unwrap();
     store.publish(&1).await.unwrap();
     store
 }
 
-async fn wait_for_reports(store: &ConfigStore<u32>, count: usize) {
+pub(crate) async fn wait_for_reports(store: &ConfigStore<u32>, count: usize) {
     or_timeout(async {
         loop {
             let instances = store.instances().await.unwrap();
@@ -47,13 +49,13 @@ async fn wait_for_reports(store: &ConfigStore<u32>, count: usize) {
 }
 
 /// Returns each instance as `name=revision`.
-async fn wait_for_revisions(store: &ConfigStore<u32>) -> Vec<String> {
+pub(crate) async fn wait_for_revisions(store: &ConfigStore<u32>) -> Vec<String> {
     let instances = or_timeout(store.wait_for_instances(LONG_WAIT)).await;
     let instances = instances.unwrap().into_iter();
     Vec::from_iter(instances.map(|one| format!("{}={}", one.name, one.revision.unwrap())))
 }
 
-async fn wait_for_failure(store: &ConfigStore<u32>, timeout: Duration) -> RolloutError {
+pub(crate) async fn wait_for_failure(store: &ConfigStore<u32>, timeout: Duration) -> RolloutError {
     match or_timeout(store.wait_for_instances(timeout)).await {
         Err(Error::Rollout(error)) => error,
         other => panic!("{other:?}"),
@@ -130,7 +132,7 @@ async fn a_rejection_ends_the_wait_while_another_instance_is_silent() {
     or_timeout(async { while !store.instances().await.unwrap()[1].is_current {} }).await;
     assert_eq!(
         wait_for_failure(&store, Duration::ZERO).await.to_string(),
-        "1 of 2 instances have reported on the value; missing: a"
+        "1 of 2 instances have confirmed the value; missing: a"
     );
     drop(isolation);
     assert_eq!(wait_for_revisions(&store).await, ["a=3", "b=3"]);
@@ -170,7 +172,7 @@ async fn a_wait_never_succeeds_for_the_value_of_another_publisher() {
 }
 
 #[tokio::test]
-async fn an_instance_counts_until_it_stops_or_expires_even_with_the_name_of_another() {
+async fn an_instance_is_lost_when_it_expires_even_with_the_name_of_another() {
     let (server, zk, killed) = start_direct_and_proxied().await;
     let store = publish_twice(&zk).await;
     let error = wait_for_failure(&store, Duration::from_millis(20)).await;
@@ -182,13 +184,17 @@ async fn an_instance_counts_until_it_stops_or_expires_even_with_the_name_of_anot
 
     let _isolation = killed.isolate();
     store.publish(&2).await.unwrap();
-    let mut wait = Box::pin(wait_for_revisions(&store));
+    let mut wait = Box::pin(wait_for_failure(&store, LONG_WAIT));
     assert_eq!(run_until_blocked(&zk, &mut wait).await, None);
     server
         .expire_session(killed.zk.session().id())
         .await
         .unwrap();
-    assert_eq!(wait.await, ["a=2"]);
+    let error = wait.await;
+    assert!(
+        matches!(&error, RolloutError::Lost { lost, .. } if *lost == ["a"]),
+        "{error}"
+    );
 }
 
 #[tokio::test]
@@ -198,21 +204,25 @@ async fn an_instance_reports_again_in_its_next_session() {
     let _config = start_instance(&client.zk, "a", 9);
     wait_for_reports(&store, 1).await;
     client.expire_session(&server).await;
+    wait_for_reports(&store, 1).await;
     store.publish(&2).await.unwrap();
     assert_eq!(wait_for_revisions(&store).await, ["a=2"]);
 }
 
 #[tokio::test]
-async fn a_change_costs_one_write_and_wakes_no_other_instance() {
+async fn a_change_costs_two_writes_and_wakes_no_other_instance() {
     let (server, zk, reporter) = start_direct_and_proxied().await;
     let bystander = ProxiedClient::connect(&server).await;
     let store = publish_twice(&zk).await;
     let reader = Config::<u32>::new(&bystander.zk, "/c");
     let _first = start_instance(&reporter.zk, "a", 9);
     wait_for_reports(&store, 1).await;
+    let writes = reporter.count_requests(OpCode::SET_DATA);
+    let store = ConfigStore::new(&zk, "/c");
     store.publish(&2).await.unwrap();
     assert_eq!(wait_for_revisions(&store).await, ["a=2"]);
-    assert_eq!(reporter.count_requests(OpCode::SET_DATA), 1);
+    assert!(reporter.count_requests(OpCode::SET_DATA) <= writes + 2);
+    assert_eq!(bystander.count_requests(OpCode::SET_DATA), 0);
 
     wait_for_condition(|| reader.current() == Some(2.into())).await;
     bystander.zk.sync("/").await.unwrap();

@@ -83,6 +83,8 @@ async fn a_config_warns_once_when_it_has_had_no_value_for_30_seconds() {
     let client = ProxiedClient::connect(&server).await;
     client.zk.create("/limit", "1").await.unwrap();
     let _configs = ["/limit", "/typo"].map(|path| Config::<u32>::new(&client.zk, path));
+    let optional = Config::<u32>::new(&client.zk, "/optional");
+    assert_eq!(or_timeout(optional.loaded()).await, Ok(None));
     let wait = async |seconds| {
         run_until_blocked(&client.zk, pending::<()>()).await;
         skip_time(Duration::from_secs(seconds));

@@ -67,6 +67,7 @@ impl Effect {
             ("tutorial.md#2" | "tutorial.md#3", _) => ("/newsletter/count", "1"),
             ("tutorial.md#4", _) => ("/newsletter/mail/done", ""),
             ("tutorial.md#5" | "tutorial.md#6", _) => ("/newsletter/schedule", "succeeded"),
+            ("configuration.md", "follow_settings") => ("/settings/instances", ""),
             ("elections.md", "run_cleanup") => ("/elections/cleanup", ""),
             ("elections.md", "compact_in_turn") => ("/compaction", ""),
             ("groups.md", "follow_members") => ("/workers/host-1", "serving"),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 use zk_client::Client;
 use zk_proto::quorum::ServerState;
+use zk_recipes::config::ConfigStoreOptions;
 use zk_recipes::{ConfigStore, Group, JobError, JobQueue, LeaderLatch, LockOptions, Mutex, Queue};
 use zk_server::config::{ConsoleMode, FourLetterWords};
 use zk_server::{Config, RunningServer, Server, local_ensemble};
@@ -88,7 +89,8 @@ async fn a_browser_shows_every_view_and_follows_the_leader() {
         queue.put(job).await.unwrap();
     }
     fill_job_queue(&zk).await;
-    let config = ConfigStore::new(&zk, "/app/config");
+    let note = ConfigStoreOptions::default().author("ann@ops-1");
+    let config = ConfigStore::with_options(&zk, "/app/config", note.message("<i>the sale</i>"));
     for rate in [50, 100] {
         config
             .publish(&json!({ "rate": rate, "id": u64::MAX }))
@@ -104,6 +106,12 @@ async fn a_browser_shows_every_view_and_follows_the_leader() {
         zk_recipes::Config::with_options(&zk, "/app/config", options("web-1")),
         zk_recipes::Config::with_options(&zk, "/app/config", options("web-2").check(check)),
     ];
+    while config.instances().await.unwrap().len() < 2 {}
+    let staged = json!({ "rate": 70 });
+    config
+        .stage_for_instances(&staged, ["web-1"])
+        .await
+        .unwrap();
     zk.create("/app/text", "<img src=x onerror=alert(1)>")
         .await
         .unwrap();

@@ -3,6 +3,7 @@
 mod apache_data;
 mod apache_tools;
 mod backup;
+mod config_rollout;
 mod configuration;
 mod console;
 mod curator;

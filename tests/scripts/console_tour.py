@@ -282,13 +282,14 @@ def act_on_recipes(tour):
     tour.wait_for("holds it, was asked to release")
     tour.click("/app/config")
     tour.wait_for("2 instances", "web-1", "up to date", "rejects the newest value: not a valid value: <b>too fast</b>")
+    tour.wait_for("Staged for web-1 by ann@ops-1: <i>the sale</i>", "the staged value", "Author", "Message")
     tour.keep("instances")
     tour.click("Compare")
     tour.wait_for('-   "rate": 50', '+   "rate": 100', '    "id": 18446744073709551615')
     tour.keep("compare")
     tour.click("Close")
     confirm(tour, "Roll back", ["Publish revision 0", '+   "rate": 50'])
-    tour.wait_for("3 revisions", "revision 2, current")
+    tour.wait_for("3 revisions", "revision 2, current", "ann@ops-1", "rolls back to revision 0, in the console")
 
 
 def set_quota(tour):

@@ -50,6 +50,7 @@ use crate::options::GlobalOptions;
 use crate::output::{EventOutput, Printer, stderr};
 use crate::recipes::barrier::BarrierVerb;
 use crate::recipes::child_command::EXIT_ZK_FAILED;
+use crate::recipes::config::{ConfigVerb, follow};
 use crate::recipes::with_lock::{LockArgs, LockKind, RwlockMode};
 use crate::recipes::{barrier, child_command, cron, with_lock};
 use crate::runtime::{block_on, run_reporting_outages, run_until_ctrl_c};
@@ -133,6 +134,10 @@ fn run(cli: Cli) -> Result<u8> {
         Some(CliCommand::Backup(args)) => backup::run(&options, &args).map(|()| 0),
         Some(CliCommand::Restore(args)) => restore::run(&options, &args).map(|()| 0),
         Some(CliCommand::Load(args)) => restore::load::run(&options, &args).map(|()| 0),
+        Some(CliCommand::Verb(Verb::Config {
+            verb: Some(ConfigVerb::Follow(args)),
+            ..
+        })) => block_on(follow::run(&options, args)).map(|()| 0),
         Some(CliCommand::Verb(verb)) => block_on(run_verb(&options, verb)).map(|()| 0),
         Some(CliCommand::Lock(args)) => run_with_lock(&options, &args, LockKind::Lock),
         Some(CliCommand::Rwlock(args)) => {

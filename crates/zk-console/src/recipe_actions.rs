@@ -7,8 +7,8 @@ use serde_json::Value;
 use zk_proto::path::join;
 use zk_recipes::__private::REVOKE_REQUEST;
 use zk_recipes::ConfigStore;
+use zk_recipes::config::ConfigStoreOptions;
 
-use crate::acl::read_acl_to_copy;
 use crate::browser_sessions::UserHandle;
 use crate::error::{ApiError, Result};
 use crate::tree::PathQuery;
@@ -43,9 +43,19 @@ pub(crate) async fn rollback(
         let text = format!("{history} has too many children for the history of a configuration.");
         return Err(ApiError(StatusCode::BAD_REQUEST, text));
     }
-    // The revision is a copy of the value, so it needs the same protection.
-    let zk = zk.with_acl(read_acl_to_copy(&zk, &path).await?);
-    let store = ConfigStore::<Value>::new(&zk, path);
+    let options = ConfigStoreOptions::default().author(read_author(&zk).await?);
+    let options = options.message(format!("rolls back to revision {number}, in the console"));
+    let store = ConfigStore::<Value>::with_options(&*zk, path, options);
     store.rollback(number).await?;
     Ok(Json(Value::Null))
+}
+
+/// Returns `user@address`, or only the browser's address if the user has no login.
+async fn read_author(zk: &UserHandle) -> Result<String> {
+    let identities = zk.who_am_i().await?;
+    let login = identities.iter().find(|identity| identity.scheme != "ip");
+    Ok(match login {
+        Some(login) => format!("{}@{}", login.id, zk.browser),
+        None => zk.browser.to_string(),
+    })
 }

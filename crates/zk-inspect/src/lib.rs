@@ -20,5 +20,7 @@ pub use job_queues::{JobList, JobQueueReport, JobReport, has_job_queue};
 pub use leases::{LeaseReport, read_leases};
 pub use nodes::RecipeNode;
 pub use reader::{ReadLimits, TreeReader};
-pub use recipes::{RecipeReport, RecipeState, detect_recipe, detect_recipes, read_recipe};
+pub use recipes::{
+    ConfigRevision, RecipeReport, RecipeState, detect_recipe, detect_recipes, read_recipe,
+};
 pub use zk_recipes::__private::{ChildList, ChildLister, NameFilter, or_empty};

@@ -1,13 +1,15 @@
 //! Reads the state of the recipe at a path. The table of layouts in the recipes recognises it.
 
+use futures::future::OptionFuture;
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use serde::Serialize;
 use zk_client::{ErrorKind, Result};
 use zk_proto::path::join;
 use zk_recipes::__private::{
-    CONFIG_HISTORY, CONFIG_REPORTS, CONFIG_STAGED, CRON_ELECTION, ListedZnode, LockRecipe,
-    PARTITIONER_LOCKS, PARTITIONER_MEMBERS, POOL_MEMBERS, POOL_TASKS, RecipeKind, is_config_report,
-    is_reserved_name, is_staged_value, list_or_empty, parse_revision_name, read_config_reports,
-    read_if_allowed,
+    CONFIG_HISTORY, CONFIG_NOTES, CONFIG_REPORTS, CONFIG_STAGED, CRON_ELECTION, ListedZnode,
+    LockRecipe, Note, PARTITIONER_LOCKS, PARTITIONER_MEMBERS, POOL_MEMBERS, POOL_TASKS, RecipeKind,
+    StagedSummary, describe_staged_value, is_config_report, is_reserved_name, list_or_empty,
+    parse_revision_name, read_config_reports, read_if_allowed, read_note,
 };
 use zk_recipes::Layout;
 use zk_recipes::config::InstanceReport;
@@ -117,14 +119,26 @@ pub enum RecipeState {
         #[serde(rename = "kept")]
         revision_count: usize,
         /// The newest revision comes first.
-        revisions: Vec<RecipeNode>,
+        revisions: Vec<ConfigRevision>,
         /// Whether a new value is being tried.
         is_staged: bool,
+        /// The canaries and the note of that value.
+        staged: Option<StagedSummary>,
         /// The number of reporting instances.
         instance_count: usize,
         /// The reports that need attention come first.
         instances: Vec<InstanceReport>,
     },
+}
+
+/// A revision in the history of a configuration.
+#[derive(Debug, Serialize)]
+pub struct ConfigRevision {
+    /// The znode with the value.
+    #[serde(flatten)]
+    pub node: RecipeNode,
+    /// The author and the message.
+    pub note: Note,
 }
 
 /// Returns the recipe at a path, or `None` if its znode is empty or deleted.
@@ -307,19 +321,47 @@ async fn read_configuration(zk: &dyn TreeReader, path: &str) -> Result<RecipeSta
     revisions.retain(|name| parse_revision_name(name).is_some());
     revisions.sort_unstable_by(|a, b| b.cmp(a));
     let staged = read_if_allowed(zk, &join(path, CONFIG_STAGED)).await?;
-    let is_staged = staged.is_some_and(|node| is_staged_value(&node.data, &node.stat));
+    let staged = staged.and_then(|node| describe_staged_value(&node.data, &node.stat));
     let instance_count = instances.len();
-    instances.sort_by_key(|instance| (instance.rejection.is_none(), instance.is_current));
+    instances.sort_by_key(|instance| {
+        (
+            instance.rejection.is_none(),
+            instance.is_current,
+            instance.is_confirmed,
+        )
+    });
     instances.truncate(zk.limits().shown_max);
     let revision_count = revisions.len();
     let revisions = read_nodes(zk, &history, &revisions).await?.nodes;
     Ok(RecipeState::Configuration {
         revision_count,
-        revisions,
-        is_staged,
+        revisions: add_notes(zk, path, revisions).await?,
+        is_staged: staged.is_some(),
+        staged,
         instance_count,
         instances,
     })
+}
+
+async fn add_notes(
+    zk: &dyn TreeReader,
+    path: &str,
+    nodes: Vec<RecipeNode>,
+) -> Result<Vec<ConfigRevision>> {
+    let noted = list_or_empty(zk, &join(path, CONFIG_NOTES)).await?.names;
+    let read = async |node: RecipeNode| {
+        let number = parse_revision_name(&node.name).filter(|_| noted.contains(&node.name));
+        let stored =
+            match OptionFuture::from(number.map(|number| read_note(zk, path, number))).await {
+                Some(Err(error)) if error.kind() == ErrorKind::NoAuth => None,
+                stored => stored.transpose()?,
+            };
+        let note = stored.unwrap_or_default().of_revision(node.czxid);
+        Ok(ConfigRevision { node, note })
+    };
+    let reads = Vec::from_iter(nodes.into_iter().map(|node| read(node).boxed()));
+    let revisions = stream::iter(reads).buffered(zk.limits().in_flight_max);
+    revisions.boxed().try_collect().await
 }
 
 async fn read_config_instances(zk: &dyn TreeReader, path: &str) -> Result<Vec<InstanceReport>> {

@@ -123,14 +123,22 @@ impl<T: Clone + Default + Send + Sync + 'static> LocalCopy<T> {
 
     /// Returns the current and later versions. The stream ends after an error.
     pub(crate) fn versions(&self) -> impl futures::Stream<Item = Result<T>> + use<T> {
-        let copy = Self {
-            seen_version: 0,
-            ..self.clone()
-        };
-        futures::stream::try_unfold(copy, |mut copy| async move {
+        futures::stream::try_unfold(self.unseen(), |mut copy| async move {
             let version = copy.next_version().await?;
             Ok(Some((version, copy)))
         })
+    }
+
+    /// Returns a clone that has seen no version.
+    pub(crate) fn unseen(&self) -> Self {
+        Self {
+            seen_version: 0,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) const fn seen_version(&self) -> u64 {
+        self.seen_version
     }
 
     /// Whether the task has returned, or has ended with its runtime.

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use futures::future::{join_all, try_join};
+use futures::future::{join_all, try_join, try_join_all};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, stream};
 use tokio::sync::watch;
@@ -33,7 +33,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::warn;
 use zk_client::__private::{NodeReply, READS_PER_REQUEST_MAX};
 use zk_client::ops::Child;
-use zk_client::{ErrorKind, Handle, Node, RetryPolicy, State, WatchEvent, Zxid};
+use zk_client::{ErrorKind, Handle, Node, RetryPolicy, State, WatchEnd, WatchEvent, Zxid};
 use zk_proto::path::parent_of;
 
 use crate::cache::child_listing::{ChildListing, ChildReader};
@@ -72,6 +72,8 @@ const NODE_OVERHEAD_BYTES: usize = 200;
 /// The settings of a cache.
 pub(super) struct CacheSpec {
     pub(super) root: String,
+    /// Further roots in the same snapshots, for a scope that lists no children.
+    pub(super) other_roots: Vec<String>,
     pub(super) scope: CacheScope,
     pub(super) max_bytes: usize,
     pub(super) index: Option<SharedIndex>,
@@ -167,8 +169,8 @@ struct CacheUpdater<'a> {
     zxid: Zxid,
 
     unreadable_paths: BTreeSet<String>,
-    /// The `aversion` of the root before the znodes below it were read, if the root exists.
-    root_acl_version: Option<i32>,
+    /// The `aversion` of each existing root before the znodes below it were read.
+    acl_versions: BTreeMap<String, i32>,
     /// How many more children the root had than the copy, at the last check.
     uncached_children: i64,
     /// The time between the last check of the ACLs and the next check.
@@ -184,7 +186,7 @@ impl<'a> CacheUpdater<'a> {
         states: &'a watch::Sender<CopyState<Snapshot>>,
         has_synced: &mut bool,
     ) -> Result<Infallible> {
-        check_path(&spec.root)?;
+        spec.roots().try_for_each(check_path)?;
         // The first read must see all finished writes. The watch reports the later ones.
         let sync = async {
             if !*has_synced {
@@ -201,17 +203,18 @@ impl<'a> CacheUpdater<'a> {
             events,
             nodes: NodeMap::default(),
             used_bytes: 0,
-            outdated_paths: BTreeMap::from([(spec.root.clone(), ReadDepth::Tree)]),
+            outdated_paths: BTreeMap::new(),
             has_changed: false,
             is_complete: false,
             last_read_zxid: Zxid::ZERO,
             zxid: Zxid::ZERO,
             unreadable_paths: BTreeSet::new(),
-            root_acl_version: None,
+            acl_versions: BTreeMap::new(),
             uncached_children: 0,
             acl_backoff: acl_poll_interval(),
             acl_checked_at: now(),
         };
+        updater.mark_roots_outdated(ReadDepth::Tree);
         updater.follow_changes().await
     }
 
@@ -260,25 +263,8 @@ impl<'a> CacheUpdater<'a> {
     /// Looks for changes that no event reports. A change of an ACL fires no watch, and servers drop
     /// the events of unreadable znodes.
     async fn check_acls(&mut self) -> Result<()> {
-        let root = self.zk.exists(&*self.spec.root).into_future();
-        let root = self.wait_for_reply(root).await??;
-        self.drain_events()?;
-
-        if root.map(|stat| stat.aversion) != self.root_acl_version {
-            self.mark_root_outdated(ReadDepth::Tree);
-        } else if let Some(root) = root
-            && self.spec.follows_children_of(&self.spec.root)
-            && self.outdated_paths.is_empty()
-        {
-            let mut uncached_children = i64::from(root.num_children);
-            for _child in self.nodes.children(&self.spec.root) {
-                consume_budget().await;
-                uncached_children -= 1;
-            }
-            if uncached_children != self.uncached_children {
-                self.uncached_children = uncached_children;
-                self.mark_root_outdated(ReadDepth::Tree);
-            }
+        for root in self.spec.roots() {
+            self.check_root(root).await?;
         }
         for path in &self.unreadable_paths {
             consume_budget().await;
@@ -287,6 +273,30 @@ impl<'a> CacheUpdater<'a> {
 
         self.acl_checked_at = now();
         self.acl_backoff = acl_poll_interval().min(self.acl_backoff * 2);
+        Ok(())
+    }
+
+    async fn check_root(&mut self, root: &str) -> Result<()> {
+        let stat = self.zk.exists(root).into_future();
+        let stat = self.wait_for_reply(stat).await??;
+        self.drain_events()?;
+
+        if stat.map(|stat| stat.aversion) != self.acl_versions.get(root).copied() {
+            self.mark_roots_outdated(ReadDepth::Tree);
+        } else if let Some(stat) = stat
+            && self.spec.follows_children_of(root)
+            && self.outdated_paths.is_empty()
+        {
+            let mut uncached_children = i64::from(stat.num_children);
+            for _child in self.nodes.children(root) {
+                consume_budget().await;
+                uncached_children -= 1;
+            }
+            if uncached_children != self.uncached_children {
+                self.uncached_children = uncached_children;
+                self.mark_roots_outdated(ReadDepth::Tree);
+            }
+        }
         Ok(())
     }
 
@@ -338,10 +348,13 @@ impl<'a> CacheUpdater<'a> {
 
     /// Lets the children that the scope names share the request that reads the root.
     fn mark_named_children_outdated(&mut self) {
-        let root = &self.spec.root;
-        if let CacheScope::NodeAndChildren { watched, unwatched } = self.spec.scope
-            && let Some(&depth) = self.outdated_paths.get(root)
-        {
+        let CacheScope::NodeAndChildren { watched, unwatched } = self.spec.scope else {
+            return;
+        };
+        for root in self.spec.roots() {
+            let Some(&depth) = self.outdated_paths.get(root) else {
+                continue;
+            };
             self.mark_outdated(child_path(root, unwatched), ReadDepth::Node);
             if depth == ReadDepth::Tree {
                 self.mark_outdated(child_path(root, watched), depth);
@@ -380,7 +393,7 @@ impl<'a> CacheUpdater<'a> {
             // Read the root again, so that the status stays `Loading` until a server answers.
             CacheEvent::Disconnected => {
                 self.report_loading();
-                self.mark_root_outdated(ReadDepth::Node);
+                self.mark_roots_outdated(ReadDepth::Node);
             }
             CacheEvent::Watch(event) => match event.path() {
                 None => self.on_gap(),
@@ -400,11 +413,13 @@ impl<'a> CacheUpdater<'a> {
             self.is_complete = false;
             self.report_loading();
         }
-        self.mark_root_outdated(ReadDepth::Tree);
+        self.mark_roots_outdated(ReadDepth::Tree);
     }
 
-    fn mark_root_outdated(&mut self, depth: ReadDepth) {
-        self.mark_outdated(self.spec.root.clone(), depth);
+    fn mark_roots_outdated(&mut self, depth: ReadDepth) {
+        for root in self.spec.roots() {
+            self.mark_outdated(root.to_owned(), depth);
+        }
     }
 
     fn mark_outdated(&mut self, path: String, depth: ReadDepth) {
@@ -434,7 +449,7 @@ impl<'a> CacheUpdater<'a> {
                 Ok(read)
             }
             Err(Error::Client(error))
-                if error.kind() == ErrorKind::NoAuth && path != self.spec.root =>
+                if error.kind() == ErrorKind::NoAuth && !self.spec.is_root(path) =>
             {
                 if self.spec.is_in_scope(path) {
                     self.on_unreadable(path);
@@ -457,14 +472,17 @@ impl<'a> CacheUpdater<'a> {
     }
 
     async fn on_node_read(&mut self, path: &str, depth: ReadDepth, read: NodeRead) -> Result<()> {
-        let is_root = path == self.spec.root;
+        let is_root = self.spec.is_root(path);
         if is_root {
-            self.root_acl_version = read.node.as_ref().map(|node| match depth {
+            let old_version = self.acl_versions.remove(path);
+            let version = read.node.as_ref().map(|node| match depth {
                 ReadDepth::Tree => node.stat.aversion,
                 // Only the root was read, so keep the old version. For a new root, assume 0: if its
                 // ACL has changed since its creation, the next check reads the whole tree.
-                ReadDepth::Node => self.root_acl_version.unwrap_or(0),
+                ReadDepth::Node => old_version.unwrap_or(0),
             });
+            self.acl_versions
+                .extend(version.map(|version| (path.to_owned(), version)));
         }
         let Some(node) = read.node.filter(|_| self.has_parent(path)) else {
             return self.remove_subtree(path).await;
@@ -577,9 +595,22 @@ impl<'a> CacheUpdater<'a> {
 }
 
 impl CacheSpec {
+    fn roots(&self) -> impl Iterator<Item = &str> {
+        let roots = std::iter::once(&self.root).chain(&self.other_roots);
+        roots.map(String::as_str)
+    }
+
+    fn is_root(&self, path: &str) -> bool {
+        self.roots().any(|root| root == path)
+    }
+
     /// Whether an event at `path` concerns the cache.
     fn is_in_scope(&self, path: &str) -> bool {
-        let below_root = path.strip_prefix(&self.root).unwrap_or(path);
+        self.roots().any(|root| self.is_in_scope_of(root, path))
+    }
+
+    fn is_in_scope_of(&self, root: &str, path: &str) -> bool {
+        let below_root = path.strip_prefix(root).unwrap_or(path);
         let below_root = below_root.trim_start_matches('/');
         let is_selected = match self.scope {
             CacheScope::Node => below_root.is_empty(),
@@ -587,9 +618,7 @@ impl CacheSpec {
             CacheScope::NodeAndChildren { watched, .. } => ["", watched].contains(&below_root),
             CacheScope::Tree => true,
         };
-        is_selected
-            && is_in_subtree(path, &self.root)
-            && !below_root.split('/').any(is_reserved_name)
+        is_selected && is_in_subtree(path, root) && !below_root.split('/').any(is_reserved_name)
     }
 
     /// Whether the cache contains all children of the znode at `path`.
@@ -620,21 +649,30 @@ async fn add_watch(zk: &Handle, spec: &CacheSpec) -> Result<CacheEvents> {
             ))
         })
         .map(|_| Ok(CacheEvent::Disconnected));
-    let watch = zk.watch(&*spec.root);
-    let events = match spec.scope {
+    let watches = spec.roots().map(|root| watch_root(zk, root, spec.scope));
+    let events = stream::select_all(try_join_all(Vec::from_iter(watches)).await?);
+    let events = events.map(|event| Ok(CacheEvent::Watch(event?)));
+    Ok(stream::select(disconnects, events).boxed())
+}
+
+async fn watch_root(
+    zk: &Handle,
+    root: &str,
+    scope: CacheScope,
+) -> Result<BoxStream<'static, Result<WatchEvent, WatchEnd>>> {
+    let watch = zk.watch(root);
+    Ok(match scope {
         CacheScope::Node => watch.data().await?.boxed(),
         CacheScope::NodeAndChildren { watched, .. } => {
             // The child's own children count too, because its Stat shows their number.
-            let child = zk.watch(child_path(&spec.root, watched));
+            let child = zk.watch(child_path(root, watched));
             let (root, child) = try_join(watch.data().into_future(), child.into_future()).await?;
             stream::select(root, child).boxed()
         }
         CacheScope::Children | CacheScope::Members | CacheScope::Tree => {
             watch.recursive().await?.boxed()
         }
-    };
-    let events = events.map(|event| Ok(CacheEvent::Watch(event?)));
-    Ok(stream::select(disconnects, events).boxed())
+    })
 }
 
 async fn read_batch(

@@ -164,8 +164,26 @@ impl ZnodeCache {
     ) -> Self {
         let spec = CacheSpec {
             root,
+            other_roots: Vec::new(),
             scope,
             max_bytes: options.max_bytes,
+            index: None,
+        };
+        Self::spawn(zk, |states| update_cache(zk.clone(), spec, states))
+    }
+
+    /// Starts one cache for several roots, so that each snapshot shows them all at one moment.
+    pub(crate) fn with_roots(
+        zk: &Handle,
+        root: String,
+        other_roots: Vec<String>,
+        scope: CacheScope,
+    ) -> Self {
+        let spec = CacheSpec {
+            root,
+            other_roots,
+            scope,
+            max_bytes: CacheOptions::default().max_bytes,
             index: None,
         };
         Self::spawn(zk, |states| update_cache(zk.clone(), spec, states))
@@ -180,6 +198,7 @@ impl ZnodeCache {
     ) -> Self {
         let spec = CacheSpec {
             root,
+            other_roots: Vec::new(),
             scope,
             max_bytes: CacheOptions::default().max_bytes,
             index: Some(index),

@@ -38,7 +38,7 @@ const fn count_lacking_writes(version: i32, number: i32) -> i32 {
 
 /// The number of the next revision in the directory with this Stat. The `cversion` counts creates
 /// and deletes, and only the creates use a sequence number.
-const fn next_number(directory: &Stat) -> i32 {
+pub(super) const fn next_number(directory: &Stat) -> i32 {
     directory.cversion.wrapping_add(directory.num_children) / 2
 }
 
@@ -54,7 +54,7 @@ pub(super) fn parse_numbers(names: &[String]) -> Vec<i32> {
     numbers
 }
 
-fn revision_name(number: i32) -> String {
+pub(super) fn revision_name(number: i32) -> String {
     format!("{REVISION_PREFIX}{number:010}")
 }
 

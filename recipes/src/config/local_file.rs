@@ -1,9 +1,10 @@
-//! A local file that stores the last valid value.
+//! Reads and replaces a local file that stores a value.
 //!
 //! A write fills a temporary file and renames it, so a crash leaves a whole value. All calls run on
 //! Tokio's blocking threads, because a slow disk must not delay other tasks.
 #![expect(clippy::disallowed_methods, reason = "the file outlives the process")]
 
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -22,21 +23,55 @@ pub(super) async fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 /// Replaces the whole file. After a crash, it contains either the old or the new content.
 pub(super) async fn write(path: &Path, data: Bytes) -> io::Result<()> {
     let path = path.to_owned();
-    run_blocking(move || {
+    run_blocking(move || Replacement::prepare(path, &data)?.commit()).await
+}
+
+/// The next content of a file, in a temporary file beside it. Dropping this deletes that file.
+#[derive(Debug)]
+pub struct Replacement {
+    path: PathBuf,
+    temporary: PathBuf,
+}
+
+impl Replacement {
+    /// Writes the temporary file. It has the extension of the file, and its owner and mode.
+    ///
+    /// # Errors
+    /// If the directory or the file cannot be written.
+    pub fn prepare(path: PathBuf, data: &[u8]) -> io::Result<Self> {
         // A symlink stays a symlink. Processes that share the file use different temporary files.
         let path = follow_symlink(path);
-        let temporary = path.with_extension(format!("{:x}.tmp", rand::random::<u64>()));
+        let mut name = OsString::from(format!(".{:x}.", rand::random::<u64>()));
+        name.push(path.file_name().unwrap_or_default());
+        let temporary = path.with_file_name(name);
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory)?;
         }
-        let replaced = replace_file(&path, &temporary, &data);
-        if replaced.is_err() {
-            // The caller reports the first error. The temporary file may not even exist.
-            let _removed = fs::remove_file(&temporary);
-        }
-        replaced
-    })
-    .await
+        let replacement = Self { path, temporary };
+        write_like(&replacement.path, &replacement.temporary, data)?;
+        Ok(replacement)
+    }
+
+    /// The temporary file.
+    #[must_use]
+    pub fn temporary(&self) -> &Path {
+        &self.temporary
+    }
+
+    /// Replaces the file atomically.
+    ///
+    /// # Errors
+    /// If the rename fails.
+    pub fn commit(self) -> io::Result<()> {
+        fs::rename(&self.temporary, &self.path)
+    }
+}
+
+impl Drop for Replacement {
+    fn drop(&mut self) {
+        // After a commit, or after a failure that the caller reports, the file may be missing.
+        let _removed = fs::remove_file(&self.temporary);
+    }
 }
 
 /// Adds `.deleted` to the name of the file. Returns the new path, or `None` if there is no file.
@@ -64,7 +99,7 @@ fn follow_symlink(path: PathBuf) -> PathBuf {
 }
 
 /// The value may be a secret, so the replacement gets no more readers than the file had.
-fn replace_file(path: &Path, temporary: &Path, data: &[u8]) -> io::Result<()> {
+fn write_like(path: &Path, temporary: &Path, data: &[u8]) -> io::Result<()> {
     let mut options = File::options();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
@@ -82,8 +117,7 @@ fn replace_file(path: &Path, temporary: &Path, data: &[u8]) -> io::Result<()> {
         }
     }
     file.write_all(data)?;
-    file.sync_all()?;
-    fs::rename(temporary, path)
+    file.sync_all()
 }
 
 async fn run_blocking<T: Send + 'static>(

@@ -1,33 +1,41 @@
 //! Typed configuration. Clients follow the values that a store publishes.
 //!
-//! ```text
-//!  <path>                        the current value, by default as JSON
-//!  <path>/staged                 a value that a share of the clients tries
-//!  <path>/history                where the history last lacked a write
-//!  <path>/history/v-0000000017   each value that was published
-//!  <path>/instances/<name>-<id>  the report of an instance: which value it uses
-//! ```
+//! [`ConfigStore`](crate::ConfigStore#znodes) lists the znodes.
 //!
 //! One transaction sets the value and creates its revision. Two copies of a large value may exceed
 //! the size limit of a request. So the revision of a large value is created empty, and the same or
 //! the next publisher fills it.
 
+mod fallback;
+mod handler;
 mod history;
-mod local_file;
+mod layer_reader;
+mod layers;
+pub(crate) mod local_file;
+pub(crate) mod merge;
+pub(crate) mod notes;
 mod options;
+mod own_write;
+mod progress;
 mod publication;
 pub(crate) mod report;
+mod reporter;
 mod revision_id;
-mod rollout;
+mod rollout_error;
+mod saved_value;
+mod staging;
 mod store;
 mod store_options;
 mod subscriber;
+mod tally;
 mod updater;
+mod wait;
 
 pub use options::ConfigOptions;
 pub use report::{ActiveRevision, InstanceReport};
 pub use revision_id::RevisionId;
-pub use rollout::{RolloutError, StagedRevision};
+pub use rollout_error::RolloutError;
+pub use staging::StagedRevision;
 pub use store::{ConfigStore, Revision};
 pub use store_options::ConfigStoreOptions;
 pub use subscriber::{Config, ConfigValues};

@@ -10,18 +10,21 @@
 //! concurrent promotion checks the version of the value, so it fails if its rollout has ended.
 
 use bytes::Bytes;
-use futures::future::try_join3;
+use futures::future::{try_join, try_join3};
 use tracing::warn;
 use zk_client::__private::{CzxidFallback, ReadNodes, has_same_readers};
-use zk_client::ops::Pending;
 use zk_client::{Children, ErrorKind, Node, Stat, Txn};
 use zk_proto::inheritance::AclRole;
 
-use super::ConfigStore;
-use super::history::parse_numbers;
-use super::store::OwnWrite;
+use super::history::{next_number, parse_numbers};
+use super::notes::{NewNote, check_note};
+use super::own_write::{OwnWrite, WriteKind};
+use super::report::{list_reports, select_report_names};
+use super::{ConfigStore, RevisionId};
 use crate::error::{Error, Result, is_applied};
-use crate::layout::config::{ConfigPart, GapRecord, StagedValue, is_staged_value};
+use crate::layout::config::{
+    ConfigPart, GapRecord, MIN_READY_DEFAULT, Note, Roster, StagedValue, is_staged_value,
+};
 use crate::support::arguments::check_path;
 use crate::support::early_read::EarlyRead;
 use crate::support::stale_reads::read_after_sync;
@@ -30,17 +33,66 @@ use crate::support::stale_reads::read_after_sync;
 /// revision is created empty, and a second request fills it.
 const INLINE_REVISION_BYTES_MAX: usize = 16 << 10;
 
-/// The znodes that a publication has read.
-pub(super) struct PublicationBase {
-    pub(super) value: Stat,
-    /// The Stat of the staged value, whose rollout the publication ends.
-    pub(super) staged: Option<Stat>,
-    pub(super) history: HistoryListing,
-    pub(super) fallback: CzxidFallback,
+/// The znodes that each write reads first.
+pub(super) struct ConfigNodes {
+    pub(super) value: Option<Node>,
+    /// The znode with the name of the staged value, which may be foreign.
+    pub(super) staged: Option<Node>,
+    /// A publisher that may not list the history or the reports can still publish.
+    history: Result<Option<Children>>,
+    reports: Result<Option<Children>>,
 }
 
-/// The children of the history. A publisher that may not list them can still publish.
-pub(super) type HistoryListing = Result<Option<Children>>;
+impl ConfigNodes {
+    pub(super) fn staged_value(&self) -> Option<&Node> {
+        let staged = self.staged.as_ref();
+        staged.filter(|node| is_staged_value(&node.data, &node.stat))
+    }
+
+    pub(super) fn decode_staged(&self) -> Option<(StagedValue, Stat)> {
+        let node = self.staged.as_ref()?;
+        let value = StagedValue::from_node(&node.data, &node.stat).ok()?;
+        Some((value, node.stat))
+    }
+
+    pub(super) fn revision_id(&self) -> RevisionId {
+        let value = self.value.as_ref().map(|node| &node.stat);
+        RevisionId::from_nodes(value, self.staged.as_ref())
+    }
+
+    /// The names of the reports' znodes. A wait fails if the client may not list them.
+    pub(super) fn report_names(&self) -> Vec<String> {
+        select_report_names(self.reports.clone().unwrap_or_default())
+    }
+
+    /// The number of the newest revision, if the client may list the history.
+    pub(super) fn newest_number(&self) -> Option<i32> {
+        let children = self.history.as_ref().ok()?.as_ref()?;
+        parse_numbers(&children.names).pop()
+    }
+
+    pub(super) fn may_have_reports(&self) -> bool {
+        self.reports.is_err() || !self.report_names().is_empty()
+    }
+}
+
+/// The Stats of the znodes that the end of a rollout deletes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RolloutNodes {
+    staged: Stat,
+    pub(super) roster: Option<Stat>,
+}
+
+/// A value that a store wants to publish.
+pub(super) struct Publication<'a> {
+    /// Only a revert can publish empty data.
+    pub(super) data: &'a [u8],
+    pub(super) note: Note,
+    /// The rollout that the publication ends.
+    pub(super) rollout: Option<RolloutNodes>,
+    pub(super) fallback: CzxidFallback,
+    pub(super) is_revert: bool,
+}
 
 /// A transaction, and the znodes that it relies on.
 #[derive(Clone)]
@@ -59,27 +111,34 @@ impl ConfigTxn {
 impl<T, C> ConfigStore<T, C> {
     /// Sends a sync and all reads in one round trip. The value is read before the staged znode.
     /// If the rollout ends after that, the version of the value changes, and the write fails.
-    pub(super) async fn read_for_write<V: Send + 'static, S: Send + 'static>(
-        &self,
-        read_value: impl Fn() -> Pending<V>,
-        read_staged: impl Fn() -> Pending<S>,
-    ) -> Result<(V, S, HistoryListing)> {
+    pub(super) async fn read_for_write(&self) -> Result<ConfigNodes> {
         check_path(&self.path)?;
         let sync = self.zk.sync(&*self.path).into_future();
-        let value = EarlyRead::send(read_value);
-        let staged = EarlyRead::send(read_staged);
+        let value = EarlyRead::send(|| self.zk.get(&*self.path).optional());
+        let staged = EarlyRead::send(|| self.zk.get(self.staged_path()).optional());
         let history = EarlyRead::send(|| self.revisions().list_children());
+        let reports = EarlyRead::send(|| list_reports(&self.zk, &self.path));
         let ((), zxid) = sync.with_zxid().await?;
         let (value, zxid) = value.finish_after(zxid).await?;
         let (staged, zxid) = staged.finish_after(zxid).await?;
         let history = history.finish_after(zxid).await;
-        Ok((value, staged, history.map(|(children, _)| children)))
+        let reports = match reports.finish_after(zxid).await {
+            Err(error) if error.kind() != Some(&ErrorKind::NoAuth) => return Err(error),
+            reports => reports,
+        };
+        Ok(ConfigNodes {
+            value,
+            staged,
+            history: history.map(|(children, _)| children),
+            reports: reports.map(|(children, _)| children),
+        })
     }
 
-    /// Refuses a path at which the configuration above it keeps data. This sends a request only if
-    /// the path has the name of such a znode.
-    pub(super) async fn check_not_part_of_other(&self) -> Result<()> {
+    /// Checks the path and the note. Refuses a path at which the configuration above it keeps data.
+    /// This sends a request only if the path has the name of such a znode.
+    pub(super) async fn check_writable(&self) -> Result<()> {
         check_path(&self.path)?;
+        check_note(&self.note)?;
         let Some(part) = ConfigPart::of_path(&self.path) else {
             return Ok(());
         };
@@ -92,85 +151,133 @@ impl<T, C> ConfigStore<T, C> {
         }
     }
 
-    /// Returns the Stat of the staged value for a call that ends its rollout. Any other znode with
-    /// that name stays as it is.
-    pub(super) fn find_rollout(&self, staged: Option<Node>) -> Result<Option<Stat>> {
-        match staged {
-            Some(node) if is_staged_value(&node.data, &node.stat) => Ok(Some(node.stat)),
+    /// Returns the znodes of the rollout for a call that ends it. Any other znodes with these names
+    /// stay as they are.
+    pub(super) async fn find_rollout(&self, nodes: &ConfigNodes) -> Result<Option<RolloutNodes>> {
+        let staged = match &nodes.staged {
+            Some(node) if is_staged_value(&node.data, &node.stat) => node.stat,
             // Without its children, this znode would be a rollout, and would hide the new value.
             Some(node) if node.stat.num_children > 0 && StagedValue::decode(&node.data).is_ok() => {
-                Err(self.foreign_staged_error())
+                return Err(self.foreign_staged_error());
             }
-            _ => Ok(None),
-        }
+            _ => return Ok(None),
+        };
+        let roster = match self.zk.exists(self.roster_path()).await {
+            Err(error) if error.kind() == ErrorKind::NoAuth => None,
+            roster => roster?,
+        };
+        // One transaction has written both znodes.
+        let roster = roster.filter(|stat| stat.mzxid == staged.mzxid && stat.num_children == 0);
+        Ok(Some(RolloutNodes { staged, roster }))
     }
 
-    /// Replaces the value and ends the rollout, if their znodes have not changed since `base`.
+    /// Replaces the value and ends the rollout, if their znodes have not changed since `nodes`.
     /// Returns `false` if the caller must try again.
-    pub(super) async fn try_publish(&self, data: &[u8], base: PublicationBase) -> Result<bool> {
-        if base.value.ephemeral_owner != 0 {
+    pub(super) async fn try_publish(
+        &self,
+        publication: Publication<'_>,
+        nodes: &ConfigNodes,
+    ) -> Result<bool> {
+        let Some(old) = &nodes.value else {
+            self.zk.ensure(&*self.path).await?;
+            return Ok(false);
+        };
+        if old.stat.ephemeral_owner != 0 {
             return Err(self.foreign_value_error());
         }
-        let write = self.begin_txn(data, &base.value, base.staged.as_ref(), base.fallback);
-        let value = base.value;
-        let with_revision = self.try_commit_with_revision(write.clone(), data, base);
-        let is_published = match with_revision.await {
+        let Publication { data, note, .. } = &publication;
+        let write = self.begin_txn(data, &old.stat, publication.rollout, publication.fallback);
+        let with_revision = match data {
+            [] => write.try_commit().await,
+            _ => {
+                self.try_commit_with_revision(write.clone(), &publication, &old.stat, nodes)
+                    .await
+            }
+        };
+        let is_published = match with_revision {
             Err(error)
                 if error.kind() == Some(&ErrorKind::NoAuth)
-                    && self.zk.allow_data(&self.path, &value).await? =>
+                    && self.zk.allow_data(&self.path, &old.stat).await? =>
             {
                 false
             }
-            Err(error) if is_history_unusable(&error) => {
+            Err(error) if is_history_unusable(&error) && is_dispensable(note) => {
                 self.try_commit_without_revision(&write, &error).await?
             }
             result => result?,
         };
         if is_published {
-            self.record_write(OwnWrite::Published(Bytes::copy_from_slice(data)));
+            let kind = WriteKind::Published {
+                czxid: old.stat.czxid,
+                version: old.stat.version.wrapping_add(1),
+                min_ready: note.min_ready(),
+                previous: (!publication.is_revert).then(|| old.data.clone()),
+            };
+            let roster = nodes.report_names();
+            self.record_write(OwnWrite { kind, roster });
         }
         Ok(is_published)
     }
 
-    /// Writes the staged znode for the readers of the value. Returns `false` after a conflict.
-    pub(super) async fn try_stage(&self, data: &Bytes) -> Result<bool> {
-        let staged = self.read_staged_for_write().await?;
-        if staged
-            .as_ref()
-            .is_some_and(|node| !is_staged_value(&node.data, &node.stat))
-        {
+    /// Writes the staged znode for the readers of the value, and its roster. Returns `false` after
+    /// a conflict.
+    pub(super) async fn try_stage(
+        &self,
+        data: &Bytes,
+        roster: &Roster,
+        nodes: &ConfigNodes,
+    ) -> Result<bool> {
+        if nodes.staged.is_some() && nodes.staged_value().is_none() {
             return Err(self.foreign_staged_error());
         }
         // Without this child, the servers could delete a container at the end of the rollout.
-        self.zk.ensure(self.revisions().directory()).await?;
+        let history = async { Ok(self.zk.ensure(self.revisions().directory()).await?) };
+        let (_, old_roster) = try_join(history, self.read_replaced_roster(roster)).await?;
         let mut write = ConfigTxn {
             txn: self.zk.txn(),
             read_nodes: ReadNodes::new(&self.zk, CzxidFallback::None),
         };
-        if let Some(Node { stat, .. }) = staged {
-            if let Some(is_written) = self.try_overwrite_staged(data, &stat).await? {
+        if let Some(Node { stat, .. }) = &nodes.staged {
+            let txn = self.add_roster(self.zk.txn(), roster, old_roster);
+            if let Some(is_written) = self.try_overwrite_staged(txn, data, stat).await? {
                 return Ok(is_written);
             }
             // Replace the znode, which begins a new rollout.
-            let Some(withdrawal) = self.prepare_withdrawal(&stat).await? else {
+            let rollout = RolloutNodes {
+                staged: *stat,
+                roster: None,
+            };
+            let Some(withdrawal) = self.prepare_withdrawal(rollout, nodes).await else {
                 return Ok(false);
             };
             write = withdrawal;
         }
+        if let Some(old) = old_roster {
+            let delete = self.zk.delete(self.roster_path());
+            write.txn = write.txn.op(delete.version(old.version));
+        }
+        write.txn = self.add_roster(write.txn, roster, None);
         let create = self.zk.create(self.staged_path(), data);
         write.txn = write.txn.op(create.acl_like(&self.path, AclRole::Copy));
         write.try_commit().await
     }
 
     /// Ends the rollout, if there is one. Returns `false` after a conflict.
-    pub(super) async fn try_withdraw(&self) -> Result<bool> {
-        let Some(staged) = self.find_rollout(self.read_staged_for_write().await?)? else {
-            return Ok(true);
+    pub(super) async fn try_withdraw(&self, nodes: ConfigNodes) -> Result<bool> {
+        let is_withdrawn = match self.find_rollout(&nodes).await? {
+            None => true,
+            Some(rollout) => match self.prepare_withdrawal(rollout, &nodes).await {
+                Some(withdrawal) => withdrawal.try_commit().await?,
+                None => false,
+            },
         };
-        match self.prepare_withdrawal(&staged).await? {
-            Some(withdrawal) => withdrawal.try_commit().await,
-            None => Ok(false),
+        if is_withdrawn {
+            self.record_write(OwnWrite {
+                kind: WriteKind::Withdrawn,
+                roster: nodes.report_names(),
+            });
         }
+        Ok(is_withdrawn)
     }
 
     pub(super) fn foreign_staged_error(&self) -> Error {
@@ -187,17 +294,46 @@ impl<T, C> ConfigStore<T, C> {
         }
     }
 
-    async fn read_staged_for_write(&self) -> Result<Option<Node>> {
-        check_path(&self.path)?;
-        let sync = self.zk.sync(&*self.path).into_future();
-        let staged = EarlyRead::send(|| self.zk.get(self.staged_path()).optional());
-        let ((), zxid) = sync.with_zxid().await?;
-        Ok(staged.finish_after(zxid).await?.0)
+    /// Returns the Stat of the roster that `new` replaces. A foreign znode is in the way only if
+    /// there are instances to record.
+    async fn read_replaced_roster(&self, new: &Roster) -> Result<Option<Stat>> {
+        let old = match self.zk.get(self.roster_path()).optional().await {
+            Err(error) if error.kind() == ErrorKind::NoAuth && new.reports.is_empty() => None,
+            old => old?,
+        };
+        match old {
+            Some(node) if Roster::from_node(&node.data, &node.stat).is_some() => {
+                Ok(Some(node.stat))
+            }
+            Some(_) if !new.reports.is_empty() => Err(Error::ForeignZnode {
+                path: self.roster_path(),
+                expected: "a list of instances",
+            }),
+            _ => Ok(None),
+        }
+    }
+
+    /// Overwrites the `old` roster, or creates one if there are instances.
+    fn add_roster(&self, txn: Txn, roster: &Roster, old: Option<Stat>) -> Txn {
+        let path = self.roster_path();
+        match old {
+            Some(old) => txn.op(self.zk.set(path, roster.encode()).version(old.version)),
+            None if roster.reports.is_empty() => txn,
+            None => {
+                let create = self.zk.create(path, roster.encode());
+                txn.op(create.acl_like(&self.path, AclRole::Copy))
+            }
+        }
     }
 
     /// Returns whether the staged znode is written. Returns `None` if it has other readers than the
     /// value, or if this client may not write it.
-    async fn try_overwrite_staged(&self, data: &Bytes, staged: &Stat) -> Result<Option<bool>> {
+    async fn try_overwrite_staged(
+        &self,
+        txn: Txn,
+        data: &Bytes,
+        staged: &Stat,
+    ) -> Result<Option<bool>> {
         let path = self.staged_path();
         let Some((staged_acl, _)) = self.zk.get_acl(&*path).into_future().optional().await? else {
             return Ok(Some(false));
@@ -208,7 +344,7 @@ impl<T, C> ConfigStore<T, C> {
         }
         let set = self.zk.set(&*path, data).version(staged.version);
         let write = ConfigTxn {
-            txn: self.zk.txn().op(set),
+            txn: txn.op(set),
             read_nodes: ReadNodes::new(&self.zk, CzxidFallback::None).with(&path, staged),
         };
         match write.try_commit().await {
@@ -219,10 +355,12 @@ impl<T, C> ConfigStore<T, C> {
 
     /// Returns the transaction that deletes the staged znode, and writes the same value again.
     /// Returns `None` if the configuration is gone.
-    async fn prepare_withdrawal(&self, staged: &Stat) -> Result<Option<ConfigTxn>> {
-        let Some(current) = self.zk.get(&*self.path).optional().await? else {
-            return Ok(None);
-        };
+    async fn prepare_withdrawal(
+        &self,
+        rollout: RolloutNodes,
+        nodes: &ConfigNodes,
+    ) -> Option<ConfigTxn> {
+        let current = nodes.value.as_ref()?;
         // An empty revision is matched with its value by the zxid. Writing the value again changes
         // that zxid, so fill the revision first.
         if current.data.len() > INLINE_REVISION_BYTES_MAX
@@ -231,23 +369,25 @@ impl<T, C> ConfigStore<T, C> {
             warn!(path = self.path, %error, "the newest revision may stay empty");
         }
         let fallback = CzxidFallback::Pin;
-        let write = self.begin_txn(&current.data, &current.stat, Some(staged), fallback);
-        Ok(Some(write))
+        Some(self.begin_txn(&current.data, &current.stat, Some(rollout), fallback))
     }
 
-    /// Returns the transaction that deletes the staged znode, if any, and writes the value.
+    /// Returns the transaction that ends the rollout, if any, and writes the value.
     fn begin_txn(
         &self,
         data: &[u8],
         value: &Stat,
-        staged: Option<&Stat>,
+        rollout: Option<RolloutNodes>,
         fallback: CzxidFallback,
     ) -> ConfigTxn {
         let mut txn = self.zk.txn();
         let mut read_nodes = ReadNodes::new(&self.zk, fallback).with(&self.path, value);
-        if let Some(staged) = staged {
+        if let Some(RolloutNodes { staged, roster }) = rollout {
             txn = txn.op(self.zk.delete(self.staged_path()).version(staged.version));
-            read_nodes = read_nodes.with(&self.staged_path(), staged);
+            read_nodes = read_nodes.with(&self.staged_path(), &staged);
+            if let Some(roster) = roster {
+                txn = txn.op(self.zk.delete(self.roster_path()).version(roster.version));
+            }
         }
         let txn = txn.op(self.zk.set(&*self.path, data).version(value.version));
         ConfigTxn { txn, read_nodes }
@@ -268,21 +408,23 @@ impl<T, C> ConfigStore<T, C> {
     async fn try_commit_with_revision(
         &self,
         mut write: ConfigTxn,
-        data: &[u8],
-        base: PublicationBase,
+        publication: &Publication<'_>,
+        value: &Stat,
+        nodes: &ConfigNodes,
     ) -> Result<bool> {
+        let data = publication.data;
         let history = self.revisions();
-        let Some(children) = base.history? else {
+        let Some(children) = nodes.history.clone()? else {
             // This persistent child also keeps the servers from deleting a path that is a
             // container.
             self.zk.ensure(history.directory()).await?;
             return Ok(false);
         };
-        let numbers = parse_numbers(&children.names);
+        let mut numbers = parse_numbers(&children.names);
         let newest = numbers.last().copied();
 
         // Only the revision of a large value can still be empty.
-        let is_large = base.value.data_length.unsigned_abs() as usize > INLINE_REVISION_BYTES_MAX;
+        let is_large = value.data_length.unsigned_abs() as usize > INLINE_REVISION_BYTES_MAX;
         let (directory, expired, ()) = try_join3(
             history.read_directory(),
             history.find_expired(&numbers),
@@ -293,8 +435,9 @@ impl<T, C> ConfigStore<T, C> {
             return Ok(false);
         };
         history.check_appendable(&directory, &children)?;
-        let gap = history.find_gap(&base.value, &directory, newest).await?;
+        let gap = history.find_gap(value, &directory, newest).await?;
 
+        numbers.retain(|number| !expired.contains(number));
         for number in expired {
             write.txn = write.txn.delete(history.revision_path(number));
         }
@@ -303,8 +446,13 @@ impl<T, C> ConfigStore<T, C> {
         let revision = self.zk.create(history.revision_prefix(), revision_data);
         write.txn = write.txn.op(revision.sequential());
 
-        let commit = self.try_commit_with_gap(&write, gap, &directory.stat);
-        let is_published = commit.await?;
+        let commit = |write| self.try_commit_with_gap(write, gap, &directory.stat);
+        let note = NewNote {
+            note: &publication.note,
+            number: next_number(&children.stat),
+            kept: &numbers,
+        };
+        let is_published = self.try_commit_with_note(write, note, commit).await?;
         if is_published && !is_inline {
             let completed = history.complete().await;
             if let Err(error) = completed {
@@ -314,11 +462,38 @@ impl<T, C> ConfigStore<T, C> {
         Ok(is_published)
     }
 
+    /// Commits `write` with its note, or without it if the publisher cannot write the note.
+    async fn try_commit_with_note<F: Future<Output = Result<bool>>>(
+        &self,
+        write: ConfigTxn,
+        new: NewNote<'_>,
+        commit: impl Fn(ConfigTxn) -> F,
+    ) -> Result<bool> {
+        if new.note.is_empty() {
+            return commit(write).await;
+        }
+        let mut with_note = write.clone();
+        let committed = async {
+            with_note.txn = new.add_to(with_note.txn, &self.zk, &self.path).await?;
+            commit(with_note).await
+        };
+        match committed.await {
+            Err(error) if is_history_unusable(&error) && is_dispensable(new.note) => {
+                let is_published = commit(write).await?;
+                if is_published {
+                    warn!(path = self.path, %error, "published without the author and the message");
+                }
+                Ok(is_published)
+            }
+            committed => committed,
+        }
+    }
+
     /// Commits `write`, and records the gap unless the publisher may not write the history's
     /// directory. Readers then see that the record is outdated.
     async fn try_commit_with_gap(
         &self,
-        write: &ConfigTxn,
+        write: ConfigTxn,
         gap: Option<GapRecord>,
         directory: &Stat,
     ) -> Result<bool> {
@@ -333,6 +508,11 @@ impl<T, C> ConfigStore<T, C> {
         }
         write.try_commit().await
     }
+}
+
+/// Whether the instances wait long enough without this note.
+fn is_dispensable(note: &Note) -> bool {
+    note.min_ready() <= MIN_READY_DEFAULT
 }
 
 fn is_history_unusable(error: &Error) -> bool {

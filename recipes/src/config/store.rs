@@ -1,33 +1,40 @@
 //! Publishes configuration. [`super::publication`] has the transactions.
 
-use std::fmt;
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use futures::StreamExt;
+use futures::future::{OptionFuture, join};
+use tokio::time::sleep;
 use tracing::warn;
 use zk_client::__private::{CzxidFallback, pipeline};
 use zk_client::{AsHandle, Codec, CodecError, Decoder, ErrorKind, Handle, Json, Node};
 use zk_proto::inheritance::AclRole;
 
 use super::history::{RevisionHistory, parse_numbers};
-use super::publication::PublicationBase;
+use super::notes::{list_notes, read_note};
+use super::own_write::OwnWrite;
+use super::publication::{ConfigNodes, Publication};
 use super::store_options::ValueCheck;
-use super::{ConfigStoreOptions, RevisionId};
+use super::wait::FIRST_REPORTS_DELAY;
+use super::{ConfigStoreOptions, RevisionId, RolloutError};
 use crate::error::{Error, Result};
 use crate::layout::child_path;
-use crate::layout::config::{CONFIG_STAGED, StagedValue};
-use crate::support::arguments::{check_path, check_share};
+use crate::layout::config::{CONFIG_ROSTER, CONFIG_STAGED, Note};
+use crate::support::arguments::{check_path, invalid_argument};
 use crate::support::attempts::RetryExt;
 use crate::support::clock::from_unix_ms;
 use crate::support::early_read::EarlyRead;
 use crate::support::stale_reads::{read_after_sync, send_sync};
 
+/// The message of the revision that [`ConfigStore::revert`] publishes.
+const REVERT_MESSAGE: &str = "reverts the previous publication";
+
 /// Publishes values of type `T` and keeps their history. A [`Config`](crate::Config) follows these
 /// values.
 ///
-/// [The guide](crate::guide::configuration) shows how to use it.
+/// [The guide](crate::guide::publishing_configuration) shows how to use it.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -58,13 +65,19 @@ use crate::support::stale_reads::{read_after_sync, send_sync};
 /// logs a warning; `publish_if` still detects conflicts then. Revisions and the staged value are
 /// [as protected as the path](crate::guide::acls), so they have no additional readers.
 ///
+/// A publisher that cannot write its note publishes without it, and logs a warning. But it fails if
+/// the note has a `min_ready` above the default, because the instances would confirm too early.
+///
 /// # Znodes
 /// ```text
 /// <path>                        the current value, by default as plain JSON
-/// <path>/staged                 the staged value and its share
+/// <path>/staged                 the staged value and its canaries
+/// <path>/staged-instances       the instances that were reporting when it was staged, if any
 /// <path>/history                where the history last lacked a write, if it ever did
 /// <path>/history/v-<sequence>   each published value
+/// <path>/history-notes/v-<…>    its author, message and `min_ready`, if it has any
 /// <path>/instances/<name>-<id>  the report of each instance that has `report_as`
+/// <path>/instances/exits/<…>    the orderly exits of such instances, in at most 16 znodes
 /// ```
 ///
 /// Your own znodes can have these names too. A store never changes or returns a znode whose kind or
@@ -73,31 +86,18 @@ use crate::support::stale_reads::{read_after_sync, send_sync};
 ///
 /// # Cost
 /// A publication takes three round trips, and up to five more if the new or the old value exceeds
-/// 16 KiB. It lists the history, which has at most 100 names. [`history`](Self::history) takes
-/// two round trips. With Apache's server, `publish_if`, `promote` and `withdraw` take three more.
+/// 16 KiB. It reads the old value, and lists the reports and the history, which has at most 100
+/// names. A note takes up to two more, and the end of a rollout one more.
+/// [`history`](Self::history) takes two round trips. With Apache's server, `publish_if`, `promote`
+/// and `withdraw` take three more.
 #[derive(Debug)]
 pub struct ConfigStore<T, C = Json> {
     pub(super) zk: Handle,
     pub(super) path: String,
     pub(super) codec: C,
     check: Option<ValueCheck<T>>,
+    pub(super) note: Note,
     last_write: Mutex<Option<OwnWrite>>,
-}
-
-/// What a store has last written. A wait for the instances must not succeed for another value.
-#[derive(Clone)]
-pub(super) enum OwnWrite {
-    Published(Bytes),
-    /// The data of the staged znode.
-    Staged(Bytes),
-    Withdrawn,
-}
-
-/// The value may be a secret.
-impl fmt::Debug for OwnWrite {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("OwnWrite")
-    }
 }
 
 /// A value that was published.
@@ -117,6 +117,10 @@ pub struct Revision<T> {
     pub number: i32,
     /// When the value was published, according to the leader's clock.
     pub time: SystemTime,
+    /// The [author](ConfigStoreOptions::author) of the publication.
+    pub author: Option<String>,
+    /// The [message](ConfigStoreOptions::message) of the publication.
+    pub message: Option<String>,
     /// The published bytes.
     pub data: Bytes,
     /// The value, or [`Error::Codec`] if the revision has another type.
@@ -130,6 +134,7 @@ impl<T, C: Clone> Clone for ConfigStore<T, C> {
             path: self.path.clone(),
             codec: self.codec.clone(),
             check: self.check.clone(),
+            note: self.note.clone(),
             last_write: Mutex::default(),
         }
     }
@@ -151,7 +156,7 @@ impl<T, C> ConfigStore<T, C> {
         path: impl Into<String>,
         options: ConfigStoreOptions<T, C>,
     ) -> Self {
-        let ConfigStoreOptions { codec, check } = options;
+        let ConfigStoreOptions { codec, check, note } = options;
         let path = path.into();
         Self {
             zk: zk
@@ -161,6 +166,7 @@ impl<T, C> ConfigStore<T, C> {
             path,
             codec,
             check,
+            note,
             last_write: Mutex::default(),
         }
     }
@@ -216,36 +222,30 @@ impl<T, C> ConfigStore<T, C> {
     where
         C: Codec<T>,
     {
-        self.check_not_part_of_other().await?;
+        self.check_writable().await?;
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
-            let read_value = || self.zk.get(&*self.path).optional();
-            let read_staged = || self.zk.get(self.staged_path()).optional();
-            let (current, staged, history) = self.read_for_write(read_value, read_staged).await?;
-            let staged = self.find_rollout(staged)?;
-            let stat = current.as_ref().map(|node| node.stat);
-            if RevisionId::from_stats(stat.as_ref(), staged.as_ref()) != revision {
+            let nodes = self.read_for_write().await?;
+            let rollout = self.find_rollout(&nodes).await?;
+            if nodes.revision_id() != revision {
                 return Err(Error::Conflict {
                     path: self.path.clone(),
                 });
             }
 
-            let data = match current.filter(|node| !node.data.is_empty()) {
+            let data = match nodes.value.as_ref().filter(|node| !node.data.is_empty()) {
                 Some(current) => self.codec.encode_update(&current.data, value)?,
                 None => self.codec.encode(value)?,
             };
             self.check_data(&data)?;
-            let Some(value) = stat else {
-                self.zk.ensure(&*self.path).await?;
-                continue;
-            };
-            let base = PublicationBase {
-                value,
-                staged,
-                history,
+            let publication = Publication {
+                data: &data,
+                note: self.note.clone(),
+                rollout,
                 fallback: CzxidFallback::Pin,
+                is_revert: false,
             };
-            let is_published = self.try_publish(&data, base).await?;
+            let is_published = self.try_publish(publication, &nodes).await?;
             if is_published {
                 return Ok(());
             }
@@ -298,25 +298,16 @@ impl<T, C> ConfigStore<T, C> {
     {
         check_path(&self.path)?;
         let revisions = self.revisions();
-        let children = read_after_sync(&self.zk, &self.path, || revisions.list_children()).await?;
-        let numbers = children.map_or_else(Vec::new, |children| parse_numbers(&children.names));
-        let read = |number| async move { (number, revisions.read_if_present(number).await) };
+        let children = read_after_sync(&self.zk, &self.path, || revisions.list_children());
+        let (children, notes) = join(children, list_notes(&self.zk, &self.path)).await;
+        let numbers = children?.map_or_else(Vec::new, |children| parse_numbers(&children.names));
+        let noted = self.skip_unreadable(notes)?.flatten();
+        let noted = &noted.map_or_else(Vec::new, |children| parse_numbers(&children.names));
+        let read = |number| self.read_revision(number, noted.contains(&number));
         let mut reads = pipeline(numbers.into_iter().map(read));
         let mut history = Vec::new();
-        while let Some((number, read)) = reads.next().await {
-            match read {
-                Ok(Some(node)) => history.push(Revision {
-                    number,
-                    time: from_unix_ms(node.stat.ctime),
-                    value: self.codec.decode(&node.data).map_err(Into::into),
-                    data: node.data,
-                }),
-                Ok(None) => {}
-                Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {
-                    warn!(path = self.path, %error, "leaving out a revision");
-                }
-                Err(error) => return Err(error),
-            }
+        while let Some(revision) = reads.next().await {
+            history.extend(revision?);
         }
         Ok(history)
     }
@@ -336,81 +327,49 @@ impl<T, C> ConfigStore<T, C> {
         self.publish_data(&data).await
     }
 
-    /// Begins a staged rollout. The given share of the clients, from 0 to 1, uses the value, and
-    /// the other clients keep the current value. Call this again to change the share. A client that
-    /// has the staged value keeps it when the share grows. [`promote`](Self::promote) publishes the
-    /// value to all clients, and [`withdraw`](Self::withdraw) ends the rollout.
+    /// Takes back the last write of this store, as after a failed
+    /// [wait](Self::wait_for_instances). It publishes the previous value again, or withdraws the
+    /// staged value. If the path had no value, it is empty again.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the share is not between 0
-    /// and 1. [`ErrorKind::NoAuth`] if the value would not reach all readers of the path, because
-    /// the client [cannot copy its ACL](Handle::with_acl_of). [`Error::ForeignZnode`] if
-    /// `<path>/staged` is no staged value. Otherwise as [`publish`](Self::publish).
-    pub async fn stage(&self, value: &T, share: f64) -> Result<()>
-    where
-        C: Codec<T>,
-    {
-        check_share("share", share)?;
-        let data = self.codec.encode(value)?;
-        self.check_data(&data)?;
-        let data = StagedValue { share, data }.encode()?;
-        self.check_not_part_of_other().await?;
+    /// [`RolloutError::Superseded`] if another client has written since. This call has then changed
+    /// nothing. [`Error::InvalidArgument`] unless the last write has published or staged a value.
+    /// Otherwise as [`publish_if`](Self::publish_if).
+    pub async fn revert(&self) -> Result<()> {
+        let write = self.last_write().filter(OwnWrite::is_revertible);
+        let write = write.ok_or_else(|| {
+            let expected = "a store whose last write has published or staged a value";
+            invalid_argument("store", &self.path, expected)
+        })?;
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
-            let is_written = self.try_stage(&data).await?;
-            if is_written {
-                self.record_write(OwnWrite::Staged(data));
-                return Ok(());
+            let nodes = self.read_for_write().await?;
+            if !write.is_newest(&nodes) {
+                return Err(RolloutError::Superseded.into());
             }
-        }
-    }
-
-    /// Publishes the staged value as the current value for all clients, byte for byte. If another
-    /// client stages a value at the same time, that value is either published or stays staged.
-    ///
-    /// # Errors
-    /// [`ErrorKind::NoNode`] if no value is staged. Otherwise as [`stage`](Self::stage).
-    pub async fn promote(&self) -> Result<()>
-    where
-        C: Decoder<T>,
-    {
-        let _turn = self.zk.wait_for_write_turn(&self.path).await;
-        loop {
-            let read_value = || self.zk.get(&*self.path).into_future();
-            let read_staged = || self.zk.get(self.staged_path()).into_future();
-            let (current, node, history) = self.read_for_write(read_value, read_staged).await?;
-            let staged = StagedValue::from_node(&node.data, &node.stat);
-            let staged = staged.map_err(|_| self.foreign_staged_error())?;
-            self.check_data(&staged.data)?;
-
-            let base = PublicationBase {
-                value: current.stat,
-                staged: Some(node.stat),
-                history,
-                fallback: CzxidFallback::Pin,
+            let is_reverted = match write.previous_value() {
+                Some(data) => self.try_restore(data, &nodes).await?,
+                None => self.try_withdraw(nodes).await?,
             };
-            let is_published = self.try_publish(&staged.data, base).await?;
-            if is_published {
+            if is_reverted {
                 return Ok(());
             }
         }
     }
 
-    /// Ends a staged rollout, so that all clients use the current value. If no value is staged,
-    /// this is not an error.
-    ///
-    /// # Errors
-    /// [`Error::ForeignZnode`] if the staged value has children.
-    /// [`Error::Client`] if a server refuses the request.
-    pub async fn withdraw(&self) -> Result<()> {
-        let _turn = self.zk.wait_for_write_turn(&self.path).await;
-        loop {
-            let is_withdrawn = self.try_withdraw().await?;
-            if is_withdrawn {
-                self.record_write(OwnWrite::Withdrawn);
-                return Ok(());
-            }
-        }
+    async fn try_restore(&self, data: &[u8], nodes: &ConfigNodes) -> Result<bool> {
+        let publication = Publication {
+            data,
+            note: Note {
+                author: self.note.author.clone(),
+                message: Some(REVERT_MESSAGE.to_owned()),
+                min_ready_ms: None,
+            },
+            rollout: None,
+            fallback: CzxidFallback::Pin,
+            is_revert: true,
+        };
+        self.try_publish(publication, nodes).await
     }
 
     pub(super) fn last_write(&self) -> Option<OwnWrite> {
@@ -421,6 +380,44 @@ impl<T, C> ConfigStore<T, C> {
     pub(super) fn record_write(&self, write: OwnWrite) {
         let last_write = self.last_write.lock();
         *last_write.unwrap_or_else(PoisonError::into_inner) = Some(write);
+    }
+
+    /// Returns `None` if the revision is missing, or if this client may not read it.
+    async fn read_revision(&self, number: i32, has_note: bool) -> Result<Option<Revision<T>>>
+    where
+        C: Decoder<T>,
+    {
+        let note = OptionFuture::from(has_note.then(|| read_note(&self.zk, &self.path, number)));
+        let (node, note) = join(self.revisions().read_if_present(number), note).await;
+        let node = match node {
+            Err(error) if error.kind() == Some(&ErrorKind::NoAuth) => {
+                warn!(path = self.path, %error, "leaving out a revision");
+                None
+            }
+            node => node?,
+        };
+        let Some(node) = node else { return Ok(None) };
+        let note = self.skip_unreadable(note.transpose())?.flatten();
+        let note = note.unwrap_or_default().of_revision(node.stat.czxid);
+        Ok(Some(Revision {
+            number,
+            time: from_unix_ms(node.stat.ctime),
+            author: note.author,
+            message: note.message,
+            value: self.codec.decode(&node.data).map_err(Into::into),
+            data: node.data,
+        }))
+    }
+
+    /// Returns `None` for notes that this client may not read.
+    fn skip_unreadable<V>(&self, read: zk_client::Result<V>) -> Result<Option<V>> {
+        match read {
+            Err(error) if error.kind() == ErrorKind::NoAuth => {
+                warn!(path = self.path, %error, "leaving out authors and messages");
+                Ok(None)
+            }
+            read => Ok(Some(read?)),
+        }
     }
 
     fn decode_value(&self, node: Option<Node>) -> Result<Option<T>>
@@ -435,7 +432,7 @@ impl<T, C> ConfigStore<T, C> {
     }
 
     /// Without a check, this decodes nothing, so a store can copy the values of another version.
-    fn check_data(&self, data: &[u8]) -> Result<(), CodecError>
+    pub(super) fn check_data(&self, data: &[u8]) -> Result<(), CodecError>
     where
         C: Decoder<T>,
     {
@@ -453,25 +450,19 @@ impl<T, C> ConfigStore<T, C> {
         C: Decoder<T>,
     {
         self.check_data(data)?;
-        self.check_not_part_of_other().await?;
+        self.check_writable().await?;
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
-            let read_value = || self.zk.exists(&*self.path).into_future();
-            let read_staged = || self.zk.get(self.staged_path()).optional();
-            let (value, staged, history) = self.read_for_write(read_value, read_staged).await?;
-            let Some(value) = value else {
-                self.zk.ensure(&*self.path).await?;
-                continue;
-            };
-            let staged = self.find_rollout(staged)?;
-            // This write depends on no value, so it may replace one that was created meanwhile.
-            let base = PublicationBase {
-                value,
-                staged,
-                history,
+            let nodes = self.read_for_write().await?;
+            let publication = Publication {
+                data,
+                note: self.note.clone(),
+                rollout: self.find_rollout(&nodes).await?,
+                // This write depends on no value, so it may replace one that was created meanwhile.
                 fallback: CzxidFallback::None,
+                is_revert: false,
             };
-            let is_published = self.try_publish(data, base).await?;
+            let is_published = self.try_publish(publication, &nodes).await?;
             if is_published {
                 return Ok(());
             }
@@ -487,5 +478,36 @@ impl<T, C> ConfigStore<T, C> {
 
     pub(super) fn staged_path(&self) -> String {
         child_path(&self.path, CONFIG_STAGED)
+    }
+
+    pub(super) fn roster_path(&self) -> String {
+        child_path(&self.path, CONFIG_ROSTER)
+    }
+}
+
+#[doc(hidden)]
+impl<T, C> ConfigStore<T, C> {
+    /// Reads the newest revision, if it has the current value and this client may read it.
+    pub async fn current_revision(&self) -> Result<Option<Revision<T>>>
+    where
+        C: Decoder<T>,
+    {
+        let nodes = self.read_for_write().await?;
+        let (Some(value), Some(number)) = (&nodes.value, nodes.newest_number()) else {
+            return Ok(None);
+        };
+        let revision = self.read_revision(number, true).await?;
+        Ok(revision.filter(|revision| revision.data == value.data))
+    }
+
+    /// Creates a missing path, and gives the instances the time to report below it.
+    pub async fn create_path_for_reports(&self) -> Result<()> {
+        check_path(&self.path)?;
+        let read = || self.zk.exists(&*self.path).into_future();
+        if read_after_sync(&self.zk, &self.path, read).await?.is_none() {
+            self.zk.ensure(&*self.path).await?;
+            sleep(FIRST_REPORTS_DELAY).await;
+        }
+        Ok(())
     }
 }

@@ -3,10 +3,12 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use zk_client::{CodecError, Json};
 
 use crate::error::BoxError;
+use crate::layout::config::Note;
 
 /// Options of a [`ConfigStore`](crate::ConfigStore) for values of type `T`.
 #[derive(Debug)]
@@ -14,6 +16,7 @@ use crate::error::BoxError;
 pub struct ConfigStoreOptions<T, C = Json> {
     pub(super) codec: C,
     pub(super) check: Option<ValueCheck<T>>,
+    pub(super) note: Note,
 }
 
 impl<T> Default for ConfigStoreOptions<T> {
@@ -21,6 +24,7 @@ impl<T> Default for ConfigStoreOptions<T> {
         Self {
             codec: Json,
             check: None,
+            note: Note::default(),
         }
     }
 }
@@ -30,6 +34,7 @@ impl<T, C: Clone> Clone for ConfigStoreOptions<T, C> {
         Self {
             codec: self.codec.clone(),
             check: self.check.clone(),
+            note: self.note.clone(),
         }
     }
 }
@@ -38,8 +43,8 @@ impl<T> ConfigStoreOptions<T> {
     /// Sets the format of the values. Empty data means that no value is published, so the codec
     /// must return at least one byte. Default: [`Json`].
     pub fn codec<C>(self, codec: C) -> ConfigStoreOptions<T, C> {
-        let check = self.check;
-        ConfigStoreOptions { codec, check }
+        let Self { check, note, .. } = self;
+        ConfigStoreOptions { codec, check, note }
     }
 }
 
@@ -54,6 +59,29 @@ impl<T, C> ConfigStoreOptions<T, C> {
     ) -> Self {
         let check = move |value: &T| check(value).map_err(CodecError::new);
         self.check = Some(ValueCheck(Arc::new(check)));
+        self
+    }
+
+    /// Sets why the store publishes or stages its values, in at most 1,000 bytes. The
+    /// [history](crate::ConfigStore::history) keeps the message. Default: none, and a promotion
+    /// keeps the message of the staged value.
+    pub fn message(mut self, message: impl Into<String>) -> Self {
+        self.note.message = Some(message.into());
+        self
+    }
+
+    /// Sets the publisher that the history shows, in at most 1,000 bytes. Nobody verifies it.
+    /// Default: none.
+    pub fn author(mut self, author: impl Into<String>) -> Self {
+        self.note.author = Some(author.into());
+        self
+    }
+
+    /// Sets how long an instance must survive a value of this store before it
+    /// [confirms](crate::Config#reports) the value. Default: 2 seconds.
+    pub fn min_ready(mut self, min_ready: Duration) -> Self {
+        let ms = min_ready.as_nanos().div_ceil(1_000_000);
+        self.note.min_ready_ms = Some(ms.try_into().unwrap_or(u64::MAX));
         self
     }
 }

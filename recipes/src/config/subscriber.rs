@@ -1,17 +1,30 @@
 //! A configuration as its readers see it. A [task](super::updater) keeps the value up to date.
 
+use std::convert::Infallible;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{TryStreamExt, future};
+use humantime::format_duration;
 use serde::de::DeserializeOwned;
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
 use zk_client::{AsHandle, Decoder};
 
-use super::updater::{ActiveValue, update_config};
+use super::handler::HandlerRunner;
+use super::layers::Layers;
+use super::updater::{ActiveValue, ConfigUpdater};
 use super::{ActiveRevision, ConfigOptions};
-use crate::cache::local_copy::LocalCopy;
+use crate::cache::local_copy::{CopyState, LocalCopy};
 use crate::error::Result;
+use crate::handler::JobError;
 use crate::support::stream::named_stream;
+
+/// A configuration that still has no value after this time logs a warning.
+const FIRST_VALUE_WARNING_AFTER: Duration = Duration::from_secs(30);
 
 /// A configuration of type `T`. It follows the values that a [`ConfigStore`](crate::ConfigStore)
 /// publishes. The znode contains only the value, so any client can also write it. The format is
@@ -48,7 +61,8 @@ use crate::support::stream::named_stream;
 /// When a staged value is withdrawn, a `Config` returns to its last valid published value, or to
 /// `None` if it has never had one.
 ///
-/// A `Config` that has waited 30 s for its first value logs one warning with its path.
+/// A `Config` that has waited 30 s for its first value logs one warning with its path, unless
+/// [`loaded`](Self::loaded) has returned.
 ///
 /// # Starting with an invalid value
 /// A new `Config` cannot know which value the running ones use. So [`ready`](Self::ready) fails
@@ -71,23 +85,56 @@ use crate::support::stream::named_stream;
 /// - The process was down during the deletion, so it still has its file. The value that was
 ///   published after the deletion is invalid.
 ///
+/// # Layers
+/// With [`overrides`](ConfigOptions::overrides), a `Config` follows several paths, and merges their
+/// JSON as in [RFC 7396](https://www.rfc-editor.org/rfc/rfc7396). Objects merge field by field,
+/// `null` in an override removes a field, and any other value replaces the earlier one. The codec
+/// and the check get the merged JSON. Each layer has its own history, rollout and reports.
+///
+/// | A layer is | The first layer | An override |
+/// |---|---|---|
+/// | missing or empty | the last merged value stays | adds nothing |
+/// | unreadable | the last merged value stays, and `ready` fails | the same |
+/// | no JSON, or has a key twice | the merged value is invalid | the same |
+///
+/// A `Config` reads all layers as of one moment, and never uses a part of them. If the value with
+/// staged layers is invalid, it rejects all of them. A start with an invalid value uses the file
+/// only if all layers but one are unchanged.
+///
 /// # Reports
 /// With [`report_as`](ConfigOptions::report_as), a `Config` keeps an ephemeral znode below
 /// `<path>/instances` with its [`revision`](Self::revision), and with the reason why it rejects the
-/// newest value. That costs one write for each publication, staging and withdrawal, and wakes no
-/// other `Config`. The report is [as protected as the path](crate::guide::acl_rules), and the
-/// reason contains the text of your decoder or check. The report appears once the path exists.
+/// newest value. With [`run`](Self::run), the handler's result decides. Without it, a value counts
+/// as used once it has passed the check.
+///
+/// When the instance has used a new value for [`min_ready`](super::ConfigStoreOptions::min_ready),
+/// it *confirms* the value in a second report. So a change costs one read and up to two writes, and
+/// wakes no other `Config`. The report appears once the path exists, and the first value waits up
+/// to a second for it. The report is [as protected as the path](crate::guide::acl_rules), and the
+/// reason contains the text of your decoder, check or handler.
+///
+/// A report that vanishes fails a publisher's wait, unless the shutdown of `run` has ended it. The
+/// path remembers the last several thousand of these orderly exits.
 ///
 /// Reporting needs the permission CREATE on the path, or CREATE, DELETE and READ on an existing
 /// `<path>/instances`. Without them, the `Config` logs warnings, and still follows the value.
 /// With Apache's server and `digest` entries, the instance must also
 /// [know the hash](crate::guide::acl_rules#with-apaches-server) of the publisher. Otherwise the
 /// publisher cannot read the report, and its wait fails.
-pub struct Config<T>(LocalCopy<Option<ActiveValue<T>>>);
+pub struct Config<T> {
+    copy: LocalCopy<Option<ActiveValue<T>>>,
+    runner: Arc<HandlerRunner>,
+    /// Cancelled when the application has found that it works without a value.
+    needs_no_value: CancellationToken,
+}
 
 impl<T> Clone for Config<T> {
     fn clone(&self) -> Self {
-        Self(self.0.clone())
+        Self {
+            copy: self.copy.clone(),
+            runner: Arc::clone(&self.runner),
+            needs_no_value: self.needs_no_value.clone(),
+        }
     }
 }
 
@@ -124,9 +171,78 @@ impl<T: Send + Sync + 'static> Config<T> {
         let (options, decoder) = options.split_codec();
         let zk = zk.as_handle();
         let path = path.into();
-        Self(LocalCopy::spawn(zk, |states| {
-            update_config(zk.clone(), path, options, Box::new(decoder), states)
-        }))
+        let (sender, events) = mpsc::unbounded_channel();
+        let runner = HandlerRunner::new(path.clone(), options.shutdown_grace, sender);
+        let needs_no_value = CancellationToken::new();
+        let layers = Layers::new(path.clone(), &options, Box::new(decoder));
+        let copy = LocalCopy::spawn(zk, |states| {
+            let warning =
+                warn_if_no_value_arrives(path, states.subscribe(), needs_no_value.clone());
+            let updater = ConfigUpdater::new(zk, layers, options, states);
+            async move {
+                tokio::select! {
+                    biased;
+                    error = updater.run(events) => error,
+                    never = warning => match never {},
+                }
+            }
+        });
+        Self {
+            copy,
+            runner: Arc::new(runner),
+            needs_no_value,
+        }
+    }
+
+    /// Calls `handler` with the current value, and then with each new one, until `shutdown`
+    /// completes. The handler's result is the [report](Config#reports) of this instance.
+    ///
+    /// ```
+    /// # use zk_recipes::{config::*, *};
+    /// # zk_testkit::run_example(async |zk, _| {
+    /// # ConfigStore::new(&zk, "/threads").publish(&4).await?;
+    /// # let shutdown = tokio::time::sleep(std::time::Duration::from_millis(100));
+    /// let options = ConfigOptions::default().report_as("web-1");
+    /// let threads = Config::<u32>::with_options(&zk, "/threads", options);
+    /// threads.run(shutdown, async |threads| {
+    ///     println!("resizing the pool to {threads}");
+    ///     Ok(())
+    /// }).await?;
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// | The handler | The report | The next call for this value |
+    /// |---|---|---|
+    /// | returns `Ok` | uses the value | none |
+    /// | fails or panics | rejects the value | after a backoff of 50 ms to 10 s |
+    /// | returns [`retry_after`](JobError::retry_after) | rejects the value | after that delay |
+    /// | returns [`permanent`](JobError::permanent) | rejects the value | none |
+    /// | returns [`snooze`](JobError::snooze) | stays as it is | after that delay |
+    ///
+    /// One call runs at a time, as a task of its own. After it, the handler gets the newest value.
+    /// A handler that fails should leave the application on its previous value. The `Config` is
+    /// then [stale](Self::is_stale), and its [file](ConfigOptions::file) keeps the previous value.
+    /// [`current`](Self::current) does not depend on the handler.
+    ///
+    /// At the shutdown, a running handler gets the [grace](ConfigOptions::shutdown_grace). The
+    /// instance then records an orderly exit within 3 s, unless it rejects the newest value. It
+    /// has no report from then on, until the next call of `run`.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) while a clone runs a handler.
+    /// Otherwise as [`changed`](Self::changed).
+    ///
+    /// # Cancel safety
+    /// Dropping the future drops the handler. A publisher then counts the instance as lost.
+    pub async fn run<F>(
+        &self,
+        shutdown: impl Future,
+        handler: impl FnMut(Arc<T>) -> F,
+    ) -> Result<()>
+    where
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        self.runner.run(&self.copy, shutdown, handler).await
     }
 
     /// Waits until a value is published, the client has read it from a server, and the client is
@@ -149,7 +265,7 @@ impl<T: Send + Sync + 'static> Config<T> {
     /// # Cancel safety
     /// Yes.
     pub async fn ready(&self) -> Result<Arc<T>> {
-        self.0.wait_for(|active| value_of(active.as_ref())).await
+        self.copy.wait_for(|active| value_of(active.as_ref())).await
     }
 
     /// Like [`ready`](Self::ready), but returns `None` if nothing is published. Call this at the
@@ -162,7 +278,9 @@ impl<T: Send + Sync + 'static> Config<T> {
     /// Yes.
     pub async fn loaded(&self) -> Result<Option<Arc<T>>> {
         let select = |active: &Option<_>| Some(value_of(active.as_ref()));
-        self.0.wait_for(select).await
+        let value = self.copy.wait_for(select).await?;
+        self.needs_no_value.cancel();
+        Ok(value)
     }
 
     /// The last valid value. This never waits, so it also works during an outage. It is `None`
@@ -170,23 +288,26 @@ impl<T: Send + Sync + 'static> Config<T> {
     /// was published.
     #[must_use]
     pub fn current(&self) -> Option<Arc<T>> {
-        value_of(self.0.states.borrow().value.as_ref())
+        value_of(self.copy.states.borrow().value.as_ref())
     }
 
     /// Identifies the [`current`](Self::current) value. The revision can change while the value
-    /// stays the same, as after a promotion.
+    /// stays the same, as after a promotion. With [layers](Config#layers), this is the revision of
+    /// the first one, unless a layer is staged.
     #[must_use]
     pub fn revision(&self) -> Option<ActiveRevision> {
-        self.0.current().map(|active| active.revision)
+        let revisions = self.copy.current()?.revisions;
+        let staged = revisions.iter().flatten().find(|one| one.is_staged);
+        staged.copied().or(*revisions.first()?)
     }
 
     /// Whether [`current`](Self::current) may differ from the value on the servers. This is `true`
     /// if the client has no connection, may not read the value, or has rejected a published or
     /// staged value as invalid. It is also `true` if the client still uses a value that was
-    /// deleted.
+    /// deleted, or if the handler of [`run`](Self::run) has failed.
     #[must_use]
     pub fn is_stale(&self) -> bool {
-        self.0.is_stale()
+        self.copy.is_stale()
     }
 
     /// Waits for a value that this clone has not seen.
@@ -197,14 +318,31 @@ impl<T: Send + Sync + 'static> Config<T> {
     /// # Cancel safety
     /// If you drop the future, the next call reports the change.
     pub async fn changed(&mut self) -> Result<()> {
-        self.0.next_version().await.map(drop)
+        self.copy.next_version().await.map(drop)
     }
 
     /// Returns the values as a stream.
     pub fn values(&self) -> ConfigValues<T> {
-        let versions = self.0.versions();
+        let versions = self.copy.versions();
         ConfigValues::new(versions.try_filter_map(|active| future::ok(value_of(active.as_ref()))))
     }
+}
+
+/// Logs one warning if the first value is late. A mistyped path has no other symptom.
+async fn warn_if_no_value_arrives<V>(
+    path: String,
+    states: watch::Receiver<CopyState<V>>,
+    needs_no_value: CancellationToken,
+) -> Infallible {
+    sleep(FIRST_VALUE_WARNING_AFTER).await;
+    if states.borrow().version == 0 && !needs_no_value.is_cancelled() {
+        warn!(
+            path,
+            waited = %format_duration(FIRST_VALUE_WARNING_AFTER),
+            "the configuration has no value yet; check its path and the connection, or publish one"
+        );
+    }
+    future::pending().await
 }
 
 fn value_of<T>(active: Option<&ActiveValue<T>>) -> Option<Arc<T>> {

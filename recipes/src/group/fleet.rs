@@ -5,12 +5,7 @@
 //!  <path>/left/<0-15>   persistent; the exit logs, with lines "<first czxid> <last czxid> <id>"
 //! ```
 //!
-//! A deleted znode does not show whether its agent has failed or left.
-//!
-//! An agent that leaves on purpose adds a line at the top of an exit log before it deletes its
-//! znode. The line has the czxids of its first and last znode in hexadecimal, which distinguish the
-//! agent from an earlier or later process with the same id. The sum of the id's bytes selects the
-//! log, so that agents that leave together rarely conflict.
+//! An agent that leaves on purpose records that in an [exit log](super::exit_log).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -19,24 +14,19 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use tokio::task::coop::consume_budget;
 use tokio::time::{Instant, sleep_until};
-use tracing::warn;
-use zk_client::__private::ValueNode;
-use zk_client::{AsHandle, ErrorKind, Handle, IntoData};
+use zk_client::{AsHandle, Handle, IntoData};
 use zk_proto::inheritance::AclRole;
 
 use super::PersistentNode;
+use super::exit_log::ExitLog;
 use crate::cache::{CachedNode, Change, ChildrenCache, Snapshot};
 use crate::error::{Error, Result};
-use crate::guard::held_nodes::delete_owned_node;
-use crate::layout::{FLEET_AGENTS, FLEET_EXIT_LOGS, child_path, is_exit_log, parse_exit_line};
+use crate::layout::{FLEET_AGENTS, FLEET_EXIT_LOGS, child_path};
 use crate::support::arguments::{DURATION_MAX, check_path};
-use crate::support::attempts::{RetryExt, until_session_ends};
+use crate::support::attempts::RetryExt;
 use crate::support::clock::now;
 use crate::support::options::options;
 use crate::support::stream::named_stream;
-
-const EXIT_LOG_COUNT: usize = 16;
-const EXIT_LOG_BYTES_MAX: usize = 16 << 10;
 
 options! {
     /// Options of a [`Fleet`].
@@ -113,8 +103,7 @@ impl Fleet {
     pub fn join(&self, id: &str, state: impl IntoData) -> Agent {
         Agent {
             node: PersistentNode::join(&self.zk, &self.agents_path(), id, state),
-            id: id.to_owned(),
-            exit_log_path: self.exit_log_path(id),
+            exit_log: self.exit_log(id),
         }
     }
 
@@ -150,36 +139,17 @@ impl Fleet {
         child_path(&self.path, FLEET_AGENTS)
     }
 
-    fn exit_log_path(&self, id: &str) -> String {
-        let number = id.bytes().map(usize::from).sum::<usize>() % EXIT_LOG_COUNT;
-        child_path(&self.path, &format!("{FLEET_EXIT_LOGS}/{number}"))
+    fn exit_log(&self, id: &str) -> ExitLog {
+        ExitLog::new(&self.path, FLEET_EXIT_LOGS, id)
     }
 
     /// Reads whether the agent of a deleted znode has left on purpose.
     async fn has_left(&self, agent: &CachedNode) -> Result<bool> {
-        let path = self.exit_log_path(agent.name());
-        let log = match self.zk.until_answered().get(&path).optional().await {
-            Err(error) if error.kind() == ErrorKind::NoAuth => {
-                warn!(path, %error, "cannot read whether an agent has left on purpose");
-                return Ok(false);
-            }
-            log => log?.map_or_else(Bytes::new, |log| log.data),
-        };
-
-        let log = String::from_utf8_lossy(&log);
-        let mut exits = log.lines().filter_map(parse_exit_line);
-        Ok(exits.any(|(czxids, id)| id == agent.name() && czxids.contains(&agent.stat().czxid.0)))
+        let (zk, log) = (self.zk.until_answered(), self.exit_log(agent.name()));
+        let exits = log.read_exits(&zk).await?;
+        let czxid = agent.stat().czxid.0;
+        Ok(exits.iter().any(|czxids| czxids.contains(&czxid)))
     }
-}
-
-/// Adds a line at the top of an exit log, and drops the oldest lines that no longer fit.
-fn prepend_exit_line(line: &str, log: &[u8]) -> Bytes {
-    let mut lines = [line.as_bytes(), log].concat();
-    lines.truncate(EXIT_LOG_BYTES_MAX.max(line.len()));
-    if let Some(last_newline) = lines.iter().rposition(|byte| *byte == b'\n') {
-        lines.truncate(last_newline + 1);
-    }
-    lines.into()
 }
 
 /// An agent of a [`Fleet`]. If you drop it, it counts as failed. To stop it on purpose, call
@@ -198,8 +168,7 @@ fn prepend_exit_line(line: &str, log: &[u8]) -> Bytes {
 #[must_use = "the agent is offline when this is dropped"]
 pub struct Agent {
     node: PersistentNode,
-    id: String,
-    exit_log_path: String,
+    exit_log: ExitLog,
 }
 
 impl Agent {
@@ -237,40 +206,7 @@ impl Agent {
     /// # Cancel safety
     /// If you drop the future, the agent is offline and may count as failed.
     pub async fn leave(self) -> Result<()> {
-        let Some((node, first_czxid)) = self.node.0.stop().await? else {
-            return Ok(());
-        };
-
-        let line = format!(
-            "{:016x} {:016x} {}\n",
-            first_czxid.0,
-            node.stat().czxid.0,
-            self.id
-        );
-        let log = ValueNode::new(&node.session().until_answered(), &self.exit_log_path);
-        let add_line = log.update(|log| {
-            let old_lines: &[u8] = log.map_or(&[], |log| &log.data);
-            if !is_exit_log(old_lines) {
-                return Err(Error::ForeignZnode {
-                    path: self.exit_log_path.clone(),
-                    expected: "the exit log of a fleet",
-                });
-            }
-            Ok((Some(prepend_exit_line(&line, old_lines)), ()))
-        });
-        let logged = until_session_ends(node.session(), add_line).await;
-
-        // The agent goes offline even if it could not write the log.
-        let path = node.path().to_owned();
-        let deleted = delete_owned_node(node).await;
-        match logged {
-            Ok(()) => deleted,
-            Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => {
-                warn!(path, %error, "the agent has left, but counts as failed");
-                deleted
-            }
-            Err(error) => Err(Error::after_write(error)),
-        }
+        self.exit_log.leave(self.node.0).await
     }
 }
 

@@ -40,6 +40,7 @@ page!(how_it_works, "how-it-works.md");
 page!(jobs, "jobs.md");
 page!(locks, "locks.md");
 page!(monitoring, "monitoring.md");
+page!(publishing_configuration, "publishing-configuration.md");
 page!(queues, "queues.md");
 page!(scheduled_jobs, "scheduled-jobs.md");
 page!(services, "services.md");

@@ -50,6 +50,8 @@ use crate::error::BoxError;
 /// | returns `retry_after` | also waits for that delay, unless it is rebalanced |
 /// | returns `snooze` | waits in the same way, and has not failed |
 ///
+/// [`Config::run`](crate::Config::run) has its own table.
+///
 /// The backoff of leaders, partitions and tasks grows from 50 ms to 10 s. A leader waits at least
 /// for its [`cooldown`](crate::election::ElectionOptions::cooldown), if it has one. A partition or
 /// a task forgets its failures when its handler has run for a minute.

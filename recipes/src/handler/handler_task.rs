@@ -108,6 +108,30 @@ pub(crate) fn call_application<R>(function: impl FnOnce() -> R) -> Result<R, Job
     catch_unwind(AssertUnwindSafe(function)).map_err(|panic| panic_error(&*panic))
 }
 
+/// Runs a handler that holds no guard, as a task of its own. In a shutdown, the task is aborted
+/// after the grace. Returns `None` then.
+pub(crate) async fn run_unguarded_handler<F>(
+    shutdown: &Shutdown,
+    handler: impl FnOnce() -> F,
+) -> Option<Result<(), JobError>>
+where
+    F: Future<Output = Result<(), JobError>> + Send + 'static,
+{
+    let _running = shutdown.track_handler();
+    let work = finish_handler(call_application(|| handler().boxed()));
+    let mut task = AbortOnDropHandle::new(tokio::spawn(work.in_current_span()));
+    let grace_end = async {
+        shutdown.token.cancelled().await;
+        sleep(shutdown.grace).await;
+    };
+    tokio::select! {
+        biased;
+        ended = &mut task => return ended.ok(),
+        () = grace_end => task.abort(),
+    }
+    task.await.ok()
+}
+
 /// Waits for a handler whose call may have panicked. A panic becomes an error.
 async fn finish_handler(
     started: Result<impl Future<Output = Result<(), JobError>>, JobError>,

@@ -12,6 +12,8 @@ pub use error::JobError;
 pub(crate) use error::RetryAdvice;
 pub(crate) use guarded_handler::{GuardedHandler, HandlerGuard, release_after_handler};
 pub(crate) use handler_result::HandlerResult;
-pub(crate) use handler_task::{AttemptEnd, HandlerTask, call_application};
-pub(crate) use restart_policy::{FAILURES_BEFORE_HANDOVER, RestartPolicy, WorkEnd, WorkKind};
-pub(crate) use shutdown::{SHUTDOWN_GRACE_DEFAULT, Shutdown};
+pub(crate) use handler_task::{AttemptEnd, HandlerTask, call_application, run_unguarded_handler};
+pub(crate) use restart_policy::{
+    BACKOFF_MAX, BACKOFF_MIN, FAILURES_BEFORE_HANDOVER, RestartPolicy, WorkEnd, WorkKind,
+};
+pub(crate) use shutdown::{RECORD_TIMEOUT, SHUTDOWN_GRACE_DEFAULT, Shutdown};

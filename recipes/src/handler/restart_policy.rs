@@ -12,8 +12,8 @@ use crate::error::LossReason;
 use crate::support::attempts::exponential_backoff;
 
 /// The backoff grows within these limits.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
+pub(crate) const BACKOFF_MIN: Duration = Duration::from_millis(50);
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 /// Work that has run for this time was healthy, so its earlier failures no longer count.
 const HEALTHY_RUN_TIME: Duration = Duration::from_secs(60);

@@ -19,7 +19,7 @@ pub(crate) const SHUTDOWN_GRACE_DEFAULT: Duration = Duration::from_secs(10);
 
 /// How long a shutdown waits, after its grace period, for the servers to record the results.
 /// It covers one write on a slow ensemble. After it, a finished job may run again.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The signal to stop, and the time that running handlers get after it.
 #[derive(Debug, Clone)]

@@ -3,22 +3,31 @@
 //! ```text
 //!  <path>/staged                 persistent, no children: {"share": 0.1, "value": {"limit": 200}}
 //!                                or, for another format:  {"share": 0.1, "base64": "bGltaXQ="}
+//!                                either can also have:    "canaries": ["web-1"], "note": {…}
+//!  <path>/staged-instances       persistent, no children: {"reports":{"<name>-<id>":<hash>}}
 //!  <path>/history                persistent: empty, or {"lacking_writes":1,"first_revision":2}
 //!  <path>/history/v-0000000017   persistent, no children: a value that was published
+//!  <path>/history-notes/v-…      persistent, no children: {"author":"ann@ops-1", …}
 //!  <path>/instances/<name>-<id>  ephemeral: {"seen":"0x1a", …}
+//!  <path>/instances/exits/<0-15> persistent: the exit logs of the reports
 //! ```
 //!
 //! An application can have its own znodes with these names, such as the key `staged` in a tree of
 //! settings. So a znode belongs to the configuration only if its kind and its data fit too.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::value::RawValue;
-use zk_client::{CodecError, Stat};
+use zk_client::{CodecError, Stat, Zxid};
 
 use super::{is_reserved_name, unescape_name};
+use crate::support::arguments::DURATION_MAX;
+use crate::support::hash::StableHasher;
 
 /// The child of a configuration that has its staged value.
 pub const CONFIG_STAGED: &str = "staged";
@@ -28,6 +37,18 @@ pub const CONFIG_HISTORY: &str = "history";
 
 /// The directory of the reports of a configuration's instances.
 pub const CONFIG_REPORTS: &str = "instances";
+
+/// The directory of the notes of a configuration's revisions. A dump lists it after the history.
+pub const CONFIG_NOTES: &str = "history-notes";
+
+/// The child of a configuration that lists the instances which reported when a value was staged.
+pub const CONFIG_ROSTER: &str = "staged-instances";
+
+/// The child of the reports' directory that has their exit logs.
+pub(crate) const REPORT_EXIT_LOGS: &str = "exits";
+
+/// An instance confirms a value after this time, unless the value's note has another one.
+pub(crate) const MIN_READY_DEFAULT: Duration = Duration::from_secs(2);
 
 /// Precedes the sequence number of a revision.
 pub(crate) const REVISION_PREFIX: &str = "v-";
@@ -39,6 +60,25 @@ const REPORT_BYTES_MAX: usize = 8 << 10;
 #[must_use]
 pub fn is_staged_value(data: &[u8], stat: &Stat) -> bool {
     StagedValue::from_node(data, stat).is_ok()
+}
+
+/// Returns `None` if the znode `<path>/staged` is no staged value.
+#[must_use]
+pub fn describe_staged_value(data: &[u8], stat: &Stat) -> Option<StagedSummary> {
+    let staged = StagedValue::from_node(data, stat).ok()?;
+    Some(StagedSummary {
+        share: staged.share,
+        canaries: staged.canaries,
+        note: staged.note,
+    })
+}
+
+/// A staged value without its data.
+#[derive(Debug, Serialize)]
+pub struct StagedSummary {
+    share: f64,
+    canaries: Vec<String>,
+    note: Note,
 }
 
 /// Whether the znode `<path>/history`, whose children have these names, is a history. Once it has
@@ -92,8 +132,10 @@ pub(crate) fn parse_report_name(name: &str) -> Option<String> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ConfigPart {
     Staged,
+    Roster,
     History,
     Revision,
+    Note,
 }
 
 impl ConfigPart {
@@ -102,7 +144,9 @@ impl ConfigPart {
         let mut names = path.rsplit('/');
         match (names.next()?, names.next()?) {
             (CONFIG_STAGED, _) => Some(Self::Staged),
+            (CONFIG_ROSTER, _) => Some(Self::Roster),
             (CONFIG_HISTORY, _) => Some(Self::History),
+            (name, CONFIG_NOTES) => parse_revision_name(name).map(|_| Self::Note),
             (name, CONFIG_HISTORY) => parse_revision_name(name).map(|_| Self::Revision),
             _ => None,
         }
@@ -112,6 +156,8 @@ impl ConfigPart {
     pub(crate) fn is_stored_in(self, data: &[u8], stat: &Stat) -> bool {
         match self {
             Self::Staged => is_staged_value(data, stat),
+            Self::Roster => Roster::from_node(data, stat).is_some(),
+            Self::Note => Note::from_node(data, stat).is_some(),
             Self::History => decode_object::<GapRecord>(data).is_ok(),
             Self::Revision => is_persistent_leaf(stat),
         }
@@ -119,9 +165,14 @@ impl ConfigPart {
 }
 
 /// The content of `<path>/staged`.
+#[derive(Debug, Clone)]
 pub(crate) struct StagedValue {
-    /// The share of the clients that use the value, from 0 to 1.
+    /// The share of the clients that use the value, from 0 to 1. It is 0 beside `canaries`, so a
+    /// client that does not know that field keeps the published value.
     pub(crate) share: f64,
+    /// The instances that report under these names use the value.
+    pub(crate) canaries: Vec<String>,
+    pub(crate) note: Note,
     pub(crate) data: Bytes,
 }
 
@@ -136,50 +187,130 @@ impl StagedValue {
     }
 
     pub(crate) fn decode(json: &[u8]) -> Result<Self, CodecError> {
-        let staged = if let Ok(BinaryRecord { share, base64 }) = decode_object(json) {
-            let data = BASE64_STANDARD.decode(base64);
-            let data = data
-                .map_err(|_| CodecError::new("the field base64 is not valid base64"))?
-                .into();
-            Self { share, data }
-        } else {
-            let JsonRecord { share, value } = decode_object(json)?;
-            let data = value.get().to_owned().into();
-            Self { share, data }
+        let record: StagedRecord<'_> = decode_object(json)?;
+        let data = match (record.base64, record.value) {
+            (Some(base64), _) => BASE64_STANDARD
+                .decode(base64)
+                .map_err(|_| CodecError::new("the field base64 is not valid base64"))?,
+            (None, Some(value)) => value.get().into(),
+            (None, None) => return Err(CodecError::new("the field value is missing")),
         };
-        if !(0.0..=1.0).contains(&staged.share) {
+        if !(0.0..=1.0).contains(&record.share) {
             return Err(CodecError::new("the field share is not between 0 and 1"));
         }
-        Ok(staged)
+        Ok(Self {
+            share: record.share,
+            canaries: record.canaries,
+            note: record.note,
+            data: data.into(),
+        })
     }
 
     pub(crate) fn encode(&self) -> Result<Bytes, CodecError> {
-        let share = self.share;
-        let json = match serde_json::from_slice::<&RawValue>(&self.data) {
-            // White space around the value would be lost.
-            Ok(value) if value.get() == self.data => {
-                serde_json::to_vec(&JsonRecord { share, value })
-            }
-            _ => {
-                let base64 = BASE64_STANDARD.encode(&self.data);
-                serde_json::to_vec(&BinaryRecord { share, base64 })
-            }
+        let value = serde_json::from_slice::<&RawValue>(&self.data).ok();
+        // White space around the value would be lost.
+        let value = value.filter(|value| value.get() == self.data);
+        let record = StagedRecord {
+            share: self.share,
+            value,
+            base64: value.is_none().then(|| BASE64_STANDARD.encode(&self.data)),
+            canaries: self.canaries.clone(),
+            note: self.note.clone(),
         };
-        Ok(json.map_err(CodecError::new)?.into())
+        Ok(serde_json::to_vec(&record).map_err(CodecError::new)?.into())
+    }
+
+    /// Whether the value is for the instance that reports under `name`, and whose id has this hash.
+    /// `czxid` is that of the staged znode, so each rollout selects other instances. When the share
+    /// grows, the selected ones stay selected. An unknown id is selected by any share above 0.
+    pub(crate) fn selects(
+        &self,
+        czxid: Zxid,
+        name: Option<&str>,
+        id: Option<StableHasher>,
+    ) -> bool {
+        let fraction = id.map_or(0.0, |id| {
+            let hash = id.with_bytes(czxid.0.to_be_bytes()).finish();
+            f64::from((hash >> 32) as u32) / f64::from(u32::MAX)
+        });
+        let is_named = self.canaries.iter().any(|canary| Some(&**canary) == name);
+        is_named || fraction < self.share || self.share >= 1.0
     }
 }
 
 #[derive(Serialize, Deserialize)]
-struct JsonRecord<'a> {
+struct StagedRecord<'a> {
     share: f64,
-    #[serde(borrow)]
-    value: &'a RawValue,
+    #[serde(borrow, default, deserialize_with = "read_any_json")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<&'a RawValue>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    base64: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    canaries: Vec<String>,
+    #[serde(default, skip_serializing_if = "Note::is_empty")]
+    note: Note,
 }
 
-#[derive(Serialize, Deserialize)]
-struct BinaryRecord {
-    share: f64,
-    base64: String,
+/// `null` is a value too.
+fn read_any_json<'de, D: Deserializer<'de>>(json: D) -> Result<Option<&'de RawValue>, D::Error> {
+    <&RawValue>::deserialize(json).map(Some)
+}
+
+/// The facts that a publisher stores with a revision or a staged value.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Note {
+    /// The publisher, as it names itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
+    /// The reason for the change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) min_ready_ms: Option<u64>,
+}
+
+impl Note {
+    /// Returns `None` if the znode is no note.
+    pub(crate) fn from_node(data: &[u8], stat: &Stat) -> Option<Self> {
+        let note = decode_object::<Self>(data).ok();
+        note.filter(|note| !note.is_empty() && is_persistent_leaf(stat))
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("texts and a number are valid JSON")
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The time for which an instance must survive the value before it confirms the value.
+    pub(crate) fn min_ready(&self) -> Duration {
+        let min_ready = self.min_ready_ms.map(Duration::from_millis);
+        min_ready.unwrap_or(MIN_READY_DEFAULT).min(DURATION_MAX)
+    }
+}
+
+/// The content of `<path>/staged-instances`. It belongs to the staged value with the same mzxid.
+/// It is a znode of its own, because each instance reads the staged value.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Roster {
+    /// The hashed id of each instance by the name of its report, if the report has shown it.
+    pub(crate) reports: BTreeMap<String, Option<StableHasher>>,
+}
+
+impl Roster {
+    /// Returns `None` if the znode is no roster.
+    pub(crate) fn from_node(data: &[u8], stat: &Stat) -> Option<Self> {
+        decode_object(data)
+            .ok()
+            .filter(|_| is_persistent_leaf(stat))
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("texts and numbers are valid JSON")
+    }
 }
 
 /// The content of `<path>/history`: where the history last lacked a write. The default stands for a

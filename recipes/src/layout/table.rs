@@ -124,7 +124,9 @@ pub static LAYOUTS: [RecipeLayout; 18] = [
         description: "a configuration",
         children: &[
             config::CONFIG_HISTORY,
+            config::CONFIG_NOTES,
             config::CONFIG_STAGED,
+            config::CONFIG_ROSTER,
             config::CONFIG_REPORTS,
         ],
         sibling_suffix: None,

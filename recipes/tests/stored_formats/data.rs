@@ -83,6 +83,44 @@ async fn the_stored_file_of_a_configuration_serves_without_a_server() {
 }
 
 #[tokio::test]
+async fn stored_notes_confirmations_and_canaries_keep_their_meaning() {
+    check_each_version("rollout.jsonl", async |tree| {
+        let store = ConfigStore::<u8>::new(&tree.zk, "/config");
+        let [revision] = store.history().await.unwrap().try_into().unwrap();
+        assert_eq!(revision.author.unwrap(), "ann@ops-1");
+        assert_eq!(revision.message.unwrap(), "the first limit");
+        let staged = store.staged().await.unwrap().unwrap();
+        assert_eq!(staged.message.unwrap(), "twice as much");
+        assert!(store.instances().await.unwrap()[0].is_confirmed);
+        for (name, value) in [("web-1", 2), ("web-2", 1)] {
+            let options = ConfigOptions::default().report_as(name);
+            let config = Config::<u8>::with_options(&tree.zk, "/config", options);
+            assert_eq!(*config.ready().await.unwrap(), value);
+        }
+        store.stage(&3, 1.0).await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_stored_file_of_several_layers_serves_without_a_server() {
+    let builder = Client::builder().servers("127.0.0.1:1");
+    let zk = builder.connect_in_background().unwrap();
+    let mut values = Vec::new();
+    for golden in list_golden_files().filter(|file| name_of(file) == "layers-file.txt") {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("config.json");
+        std::fs::copy(golden, &file).unwrap();
+        let options = ConfigOptions::default().overrides(["/shop/eu", "/hosts/a"]);
+        let options = options.file(file).file_fallback_timeout(Duration::ZERO);
+        let config = Config::<Value>::with_options(&zk, "/shop", options);
+        values.push(Value::clone(&or_timeout(config.ready()).await.unwrap()));
+    }
+    values.dedup();
+    assert_eq!(values, [json!({ "limit": 2, "log": "a" })]);
+}
+
+#[tokio::test]
 async fn stored_instances_are_discovered() {
     check_each_version("services.jsonl", async |tree| {
         let registry = Registry::<Vec<u8>>::new(&tree.zk, "/services");

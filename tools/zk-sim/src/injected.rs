@@ -150,6 +150,8 @@ pub enum InjectedBug {
     SharedValueIgnoresData,
     /// A client uses a staged value although it is not in the rollout.
     StagedShareIgnored,
+    /// A publisher takes the first report of an instance for its confirmation.
+    ConfirmationInvented,
     /// A group keeps showing members that are gone.
     GroupIgnoresDeparture,
     /// A fleet does not report the changed state of an agent.
@@ -253,7 +255,9 @@ impl InjectedBug {
             Self::PriorityIgnored => (RecipeWorkload::QueueOrder, "R9"),
             Self::IdsWithoutVersion => (RecipeWorkload::Ids, "R10"),
             Self::SharedValueIgnoresData => (RecipeWorkload::SharedValue, "R11"),
-            Self::StagedShareIgnored => (RecipeWorkload::Config, "R11"),
+            Self::StagedShareIgnored | Self::ConfirmationInvented => {
+                (RecipeWorkload::Config, "R11")
+            }
             Self::GroupIgnoresDeparture => (RecipeWorkload::Group, "R12"),
             Self::FleetIgnoresState => (RecipeWorkload::Fleet, "R12"),
             Self::InstanceOutlivesSession => (RecipeWorkload::Discovery, "R12"),

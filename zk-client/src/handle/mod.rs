@@ -63,6 +63,8 @@ pub(crate) struct SharedClientState {
     deferred_close: Weak<DeferredClose>,
     final_tasks: FinalTasks,
     pub(crate) marker_directory: String,
+    /// The servers with which the client has started.
+    pub(crate) configured_servers: Vec<String>,
     pub(crate) listings: SharedListings,
     pub(crate) warnings: LoggedWarnings,
     pub(crate) turn_queues: std::sync::Mutex<TurnQueues>,
@@ -471,6 +473,8 @@ impl Client {
         let random = settings.dialer.random.clone();
         let runtimes = settings.runtimes.clone();
         let marker_directory = settings.config.marker_directory.clone();
+        let hosts = settings.servers.hosts().iter();
+        let configured_servers = Vec::from_iter(hosts.map(ToString::to_string));
 
         let channels = driver::start(settings);
         let shared = SharedClientState {
@@ -491,6 +495,7 @@ impl Client {
             deferred_close: channels.deferred_close,
             final_tasks: channels.final_tasks,
             marker_directory,
+            configured_servers,
             listings: SharedListings::default(),
             warnings: LoggedWarnings::default(),
             turn_queues: std::sync::Mutex::default(),

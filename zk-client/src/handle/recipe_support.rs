@@ -123,6 +123,18 @@ impl Handle {
         &self.shared_state().marker_directory
     }
 
+    /// The servers with which the client has started, each as `host:port`.
+    #[must_use]
+    pub fn configured_servers(&self) -> &[String] {
+        &self.shared_state().configured_servers
+    }
+
+    /// Returns a path of this handle with its chroot.
+    #[must_use]
+    pub fn absolute_path(&self, path: &str) -> String {
+        self.prepend_chroot_unchecked(path.to_owned())
+    }
+
     /// See [`ClientConfig::max_request_bytes`](crate::ClientConfig::max_request_bytes).
     #[must_use]
     pub fn max_request_bytes(&self) -> usize {

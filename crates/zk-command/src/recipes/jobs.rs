@@ -26,7 +26,7 @@ use crate::output::{
 use crate::parse::parse_duration;
 use crate::session::CliSession;
 use crate::shell::words::as_argument;
-use crate::verbs::value_file::{ValueFile, parse_json};
+use crate::verbs::value_file::{ValueFile, check_unique_keys, parse_json};
 
 /// A queue whose arguments keep their bytes. A `Value` would round long numbers.
 type RawJobQueue = JobQueue<Box<RawValue>>;
@@ -214,6 +214,7 @@ async fn put_job(queue: &RawJobQueue, args: &[u8], delay: Option<Duration>) -> R
         let hint = r#"write a text as '"text"'"#;
         CliError::Usage(format!("the arguments are not JSON: {error}; {hint}"))
     })?;
+    check_unique_keys(&args)?;
     match delay {
         Some(delay) => Ok(queue.put_after(delay, &args).await?),
         None => Ok(queue.put(&args).await?),

@@ -9,6 +9,7 @@ use clap::Args;
 use serde_json::value::RawValue;
 use tokio::sync::oneshot;
 use zk_client::Handle;
+use zk_recipes::__private::find_repeated_key;
 
 use crate::error::{CliError, Result, usage_error};
 
@@ -61,6 +62,14 @@ pub(crate) fn parse_json(data: &[u8]) -> std::result::Result<Box<RawValue>, Stri
     let text = zk_text::decode_exactly(data)
         .map_err(|line| format!("line {line}: {}", zk_text::UNDECODABLE))?;
     serde_json::from_str(&text).map_err(|error| error.to_string())
+}
+
+/// Refuses a repeated key, because one reader takes the last value, and another fails.
+pub(crate) fn check_unique_keys(json: &RawValue) -> Result {
+    match find_repeated_key(json) {
+        Some(key) => usage_error(format!("the JSON has the key {key:?} twice in one object")),
+        None => Ok(()),
+    }
 }
 
 fn is_stdin(path: &Path) -> bool {

@@ -3,6 +3,7 @@
 
 mod backup;
 mod bench;
+mod config_follow;
 mod config_rollout;
 mod cron;
 mod doctor;

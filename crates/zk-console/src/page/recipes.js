@@ -230,22 +230,42 @@ function timeLease({ leases }) {
   };
 }
 
-function configuration({ path, kept, revisions, is_staged: isStaged, instances, instance_count: instanceCount }) {
+function configuration({ path, kept, revisions, staged, instances, instance_count: instanceCount }) {
   const [current] = revisions;
   const isRejected = instances.some((one) => one.rejection !== null);
   const facts = [
-    current && `Published ${ago(current.since_ms)}`,
+    current && `Published ${ago(current.since_ms)}${current.note.author ? ` by ${current.note.author}` : ''}`,
     plural(kept, 'revision'),
     instanceCount > 0 && plural(instanceCount, 'instance'),
-    isStaged && 'a new value is being tried',
+    staged && 'a new value is being tried',
     isRejected && 'an instance rejects the newest value',
   ];
-  const history = revisions.map((one) => [one, `revision ${numberOf(one)}${one === current ? ', current' : ''}`, revisionButtons(path, one, revisions)]);
   return {
-    level: isStaged || isRejected ? 'warn' : 'good',
+    level: staged || isRejected ? 'warn' : 'good',
     text: facts.filter(Boolean).join(' · '),
-    tables: [instanceTable(instances, instanceCount), table(history, kept, 'History')],
+    tables: [staged && h('p', { class: 'text' }, describeStaged(staged)), instanceTable(instances, instanceCount), historyTable(path, revisions, kept)],
   };
+}
+
+function describeStaged({ share, canaries, note: { author, message } }) {
+  const instances = canaries.length > 0 ? canaries.join(', ') : `a share of ${share}`;
+  return `Staged for ${instances}${author ? ` by ${author}` : ''}${message ? `: ${message}` : ''}`;
+}
+
+/** Shows who has published each value, and why. */
+function historyTable(path, revisions, total) {
+  if (revisions.length === 0) return null;
+  const hasButtons = revisions.length > 1;
+  return [
+    h('div', { class: 'scroll', 'data-key': 'History' }, h('table', { 'aria-label': 'History' },
+      h('thead', {}, h('tr', {}, ['Published', 'Revision', 'Value', 'Author', 'Message', ...(hasButtons ? ['Actions'] : [])].map((name) => h('th', { scope: 'col' }, name)))),
+      h('tbody', {}, revisions.map((one, index) => h('tr', { 'data-key': one.name },
+        h('td', {}, h('time', { title: date(one.since_ms) }, ago(one.since_ms))),
+        h('td', {}, `revision ${numberOf(one)}${index === 0 ? ', current' : ''}`),
+        [one.text, one.note.author, one.note.message].map((text) => h('td', { class: 'text' }, text || '–')),
+        hasButtons && h('td', {}, h('div', { class: 'row-actions' }, revisionButtons(path, one, revisions)))))))),
+    total > revisions.length && h('p', { class: 'hint' }, `The newest ${number(revisions.length)} of ${number(total)}.`),
+  ];
 }
 
 /** Shows which value each instance uses. */
@@ -268,16 +288,17 @@ function describeRevision(revision) {
   return revision.number === null ? 'an unnumbered value' : `revision ${revision.number}`;
 }
 
-function describeReport({ is_current: isCurrent, rejection }) {
+function describeReport({ is_current: isCurrent, is_confirmed: isConfirmed, rejection }) {
   if (!isCurrent) return 'has not seen the last change';
-  return rejection === null ? 'up to date' : `rejects the newest value: ${rejection}`;
+  if (rejection !== null) return `rejects the newest value: ${rejection}`;
+  return isConfirmed ? 'up to date' : 'has not confirmed its value';
 }
 
-function table(rows, total, name = 'Znodes') {
+function table(rows, total) {
   if (rows.length === 0) return null;
   const hasButtons = rows.some(([, , buttons]) => buttons);
   return [
-    h('div', { class: 'scroll', 'data-key': name }, h('table', { 'aria-label': name },
+    h('div', { class: 'scroll', 'data-key': 'Znodes' }, h('table', { 'aria-label': 'Znodes' },
       h('thead', {}, h('tr', {}, ['Since', 'State', 'Data', 'Session', ...(hasButtons ? ['Actions'] : [])].map((name) => h('th', { scope: 'col' }, name)))),
       h('tbody', {}, rows.map(([one, state, buttons]) => h('tr', { 'data-key': one.name },
         h('td', {}, h('time', { title: date(one.since_ms) }, ago(one.since_ms))),

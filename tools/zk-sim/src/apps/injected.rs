@@ -227,6 +227,7 @@ fn distort_data(bug: Bug, app: ClientIndex, path: &str, data: &mut Bytes) {
     match bug {
         Bug::LeaseEndMisread if !is_lease_of(app, data) => replace_text(data, "\"2023-", "\"2020-"),
         Bug::StagedShareIgnored => replace_text(data, "\"share\":0", "\"share\":1"),
+        Bug::ConfirmationInvented => replace_text(data, "_ms\":null", "_ms\":9999"),
         Bug::DeclineMisread => replace_text(data, "\"a\":", "\"b\":"),
         Bug::RetryTimeIgnored => replace_text(data, "\"retry_at\":\"202", "\"retry_at\":\"200"),
         Bug::PositionForgotten if path.contains("/progress/") => data.clear(),

@@ -169,6 +169,7 @@ pub enum CoveragePoint {
     RecipeIdAllocated,
     RecipeValueFollowed,
     RecipeStagedValueUsed,
+    RecipeValueConfirmed,
     RecipeMembersShown,
     RecipeAgentLeft,
     RecipeWorkAssigned,

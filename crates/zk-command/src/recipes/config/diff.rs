@@ -1,6 +1,5 @@
 //! Compares two values of a configuration, line by line.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use bytes::Bytes;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 use similar::TextDiff;
+use zk_recipes::__private::parse_fields;
 use zk_recipes::config::Revision;
 
 use super::RawStore;
@@ -131,7 +131,9 @@ impl Serialize for IndentedJson<'_> {
         let indent = |json| Self { json, level };
         if level > INDENTED_LEVELS_MAX {
             self.json.serialize(out)
-        } else if let Ok(fields) = serde_json::from_str::<BTreeMap<String, _>>(text) {
+        } else if let Ok(mut fields) = parse_fields(self.json) {
+            // A repeated key keeps each of its lines.
+            fields.sort_by(|(left, _), (right, _)| left.cmp(right));
             out.collect_map(fields.into_iter().map(|(name, json)| (name, indent(json))))
         } else if let Ok(elements) = serde_json::from_str::<Vec<_>>(text) {
             out.collect_seq(elements.into_iter().map(indent))

@@ -1,24 +1,29 @@
 //! Publishes the configuration of an application, and shows its rollout.
 
 mod args;
+mod author;
 mod diff;
+pub(crate) mod follow;
 mod output;
+mod write;
 
-use anyhow::anyhow;
 use bytes::Bytes;
-use serde_json::json;
 use zk_client::{Codec, ErrorKind, Handle, Json, Raw};
+use zk_recipes::__private::merge_layers;
 use zk_recipes::config::{ConfigOptions, ConfigStoreOptions};
 use zk_recipes::{Config, ConfigStore};
 
-use crate::error::{CliError, Result, print_notice};
+use crate::error::{CliError, Result, print_notice, usage_error};
 use crate::output::Printer;
 use crate::session::CliSession;
 use crate::shell::words::as_argument;
-use crate::verbs::value_file::parse_json;
+use crate::verbs::value_file::{check_unique_keys, parse_json};
 pub(crate) use args::ConfigVerb;
-use args::{ValueArgs, WaitArg};
-use output::{HistoryRow, RevisionOutput, RolloutOutput, StatusOutput, ValueOutput};
+use args::{CanaryArgs, LayerArgs, ValueArgs};
+use output::{
+    HistoryRow, MergedOutput, RevisionOutput, StatusOutput, ValueOutput, describe_canaries,
+};
+use write::ConfigChange;
 
 /// A store for values in any format.
 type RawStore = ConfigStore<Bytes, Raw>;
@@ -30,43 +35,56 @@ pub(crate) async fn run_config_verb(
 ) -> Result {
     let zk = session.chroot_handle();
     let open = |path| ConfigCommand::new(zk, out, path);
+    let change = |path, args| ConfigChange::new(zk, out, path, args);
     match verb {
-        ConfigVerb::Get { revision, path } => open(path).print_value(revision).await,
+        ConfigVerb::Get { revision, layers } if layers.overrides.is_empty() => {
+            open(layers.path).print_value(revision).await
+        }
+        ConfigVerb::Get { layers, .. } => print_merged_value(zk, out, layers).await,
         ConfigVerb::Set {
             stage,
             if_revision,
-            wait,
+            change: args,
             path,
             value,
         } => {
-            let config = open(path);
             let value = read_value(zk, value).await?;
-            match (stage, if_revision) {
-                (Some(share), _) => return config.stage(&value, share, wait).await,
-                (None, Some(revision)) => config.store.publish_if(&value, revision).await?,
-                (None, None) => config.store.publish(&value).await?,
+            match stage.map(CanaryArgs::of_share) {
+                Some(canaries) => change(path, args).stage(&value, canaries).await,
+                None => change(path, args).publish(&value, if_revision).await,
             }
-            config.finish_write("published", None, wait).await
         }
         ConfigVerb::Stage {
-            share,
-            wait,
+            canaries,
+            change: args,
             path,
             value,
         } => {
             let value = read_value(zk, value).await?;
-            open(path).stage(&value, share, wait).await
+            change(path, args).stage(&value, canaries).await
         }
-        ConfigVerb::Promote { wait, path } => open(path).promote(wait).await,
-        ConfigVerb::Withdraw { wait, path } => open(path).withdraw(wait).await,
-        ConfigVerb::Rollback { wait, path, number } => open(path).rollback(number, wait).await,
-        ConfigVerb::Watch { path } => open(path).watch().await,
+        ConfigVerb::Promote {
+            force,
+            change: args,
+            path,
+        } => change(path, args).promote(force).await,
+        ConfigVerb::Withdraw { wait, path } => ConfigChange::withdraw(zk, out, path, wait).await,
+        ConfigVerb::Rollback {
+            change: mut args,
+            path,
+            number,
+        } => {
+            let default_message = format!("rolls back to revision {number}");
+            args.message.get_or_insert(default_message);
+            change(path, args).rollback(number).await
+        }
+        ConfigVerb::Follow(_) => usage_error("config follow works only on the command line"),
+        ConfigVerb::Watch { layers } => watch(zk, out, layers).await,
         ConfigVerb::History { path } => open(path).print_history().await,
         ConfigVerb::Status { path } => open(path).print_status().await,
         ConfigVerb::Diff { path, old, new } => {
-            let config = open(path);
-            config.check_exists().await?;
-            Ok(out.print(&diff::compare(&config.store, old, new).await?)?)
+            check_exists(zk, &path).await?;
+            Ok(out.print(&diff::compare(&open(path).store, old, new).await?)?)
         }
     }
 }
@@ -80,10 +98,11 @@ async fn read_value(zk: &Handle, args: ValueArgs) -> Result<Bytes> {
         let hint = r#"write a text as '"text"', or add --raw for another format"#;
         CliError::Usage(format!("the value is not JSON: {error}; {hint}"))
     })?;
+    check_unique_keys(&json)?;
     Ok(Json.encode(&json).map_err(zk_recipes::Error::from)?)
 }
 
-/// The verbs for one configuration.
+/// The verbs that read one configuration.
 struct ConfigCommand<'a> {
     zk: &'a Handle,
     out: Printer,
@@ -119,7 +138,7 @@ impl<'a> ConfigCommand<'a> {
         self.warn_about_staged_value().await?;
         match value {
             Some(_) => Ok(()),
-            None => Err(CliError::NodeMissing(self.path.clone())),
+            None => Err(explain_missing_value(self.zk, &self.path).await),
         }
     }
 
@@ -128,26 +147,14 @@ impl<'a> ConfigCommand<'a> {
         let notice = match self.store.staged().await {
             Ok(None) => return Ok(()),
             Ok(Some(staged)) => format!(
-                "another value is staged for a share of {}; to see it: zk config diff {}",
-                staged.share,
+                "another value is staged for {}; to see it: zk config diff {}",
+                describe_canaries(staged.share, &staged.canaries),
                 as_argument(&self.path)
             ),
             Err(error) if error.is_unavailable() => return Err(error.into()),
             Err(error) => format!("cannot read the staged value: {error}"),
         };
         print_notice(self.out.is_json(), format_args!("{notice}"));
-        Ok(())
-    }
-
-    async fn watch(&self) -> Result {
-        let options = ConfigOptions::default().codec(Raw);
-        let config = Config::<Bytes>::with_options(self.zk, &*self.path, options);
-        // Fail now if a permission is missing. The stream would keep waiting for it.
-        config.ready().await?;
-        let mut values = config.values();
-        while let Some(value) = values.next().await {
-            self.out.print(&ValueOutput(&value?))?;
-        }
         Ok(())
     }
 
@@ -162,65 +169,72 @@ impl<'a> ConfigCommand<'a> {
     }
 
     async fn print_status(&self) -> Result {
-        self.check_exists().await?;
+        check_exists(self.zk, &self.path).await?;
         let instances = self.store.instances().await?;
         let staged = self.store.staged().await?;
-        let status = StatusOutput::new(&self.path, staged.as_ref(), instances);
+        let published = self.store.current_revision().await?;
+        let status = StatusOutput::new(&self.path, published.as_ref(), staged.as_ref(), instances);
         Ok(self.out.print(&status)?)
-    }
-
-    async fn stage(&self, value: &Bytes, share: f64, wait: WaitArg) -> Result {
-        self.store.stage(value, share).await?;
-        self.finish_write("staged", None, wait).await
-    }
-
-    async fn promote(&self, wait: WaitArg) -> Result {
-        let missing = || format!("no value is staged at {}", self.path);
-        explain_missing_node(self.store.promote().await, missing)?;
-        self.finish_write("published", None, wait).await
-    }
-
-    async fn withdraw(&self, wait: WaitArg) -> Result {
-        self.check_exists().await?;
-        self.store.withdraw().await?;
-        self.finish_write("withdrawn", None, wait).await
-    }
-
-    async fn rollback(&self, number: i32, wait: WaitArg) -> Result {
-        let missing = || format!("the history of {} has no revision {number}", self.path);
-        explain_missing_node(self.store.rollback(number).await, missing)?;
-        self.finish_write("published", Some(number), wait).await
-    }
-
-    /// Waits for the instances if the user wants that, and prints the result of a write. `state` is
-    /// what the value is now, and `number` is the revision of a rollback.
-    async fn finish_write(&self, state: &str, number: Option<i32>, wait: WaitArg) -> Result {
-        let Some(timeout) = wait.wait else {
-            return Ok(self.out.print_if_json(match number {
-                Some(number) => json!({ "config": self.path, "number": number }),
-                None => json!({ "config": self.path }),
-            })?);
-        };
-        let instances = self.store.wait_for_instances(timeout).await;
-        let instances = instances.map_err(|error| anyhow!("the value was {state}, but {error}"))?;
-        Ok(self.out.print(&RolloutOutput::new(&self.path, instances))?)
-    }
-
-    /// A mistyped path would look like a configuration without instances, or without a rollout.
-    async fn check_exists(&self) -> Result {
-        self.zk.sync(&*self.path).await?;
-        match self.zk.exists(&*self.path).await? {
-            Some(_) => Ok(()),
-            None => Err(CliError::NodeMissing(self.path.clone())),
-        }
     }
 }
 
-fn explain_missing_node(result: zk_recipes::Result<()>, message: impl Fn() -> String) -> Result {
-    match result {
-        Err(error) if error.kind() == Some(&ErrorKind::NoNode) => {
-            Err(CliError::InvalidData(message()))
-        }
-        result => Ok(result?),
+/// Prints the published values of several layers as an instance merges them.
+async fn print_merged_value(zk: &Handle, out: Printer, layers: LayerArgs) -> Result {
+    let paths = [vec![layers.path.clone()], layers.overrides].concat();
+    zk.sync(&*layers.path).await?;
+    let mut values = Vec::new();
+    for reply in zk.get_all(&paths).await {
+        values.push(match reply {
+            Ok((node, _)) => node.data,
+            Err(error) if error.kind() == ErrorKind::NoNode => Bytes::new(),
+            Err(error) => return Err(error.into()),
+        });
     }
+    let named = paths.iter().zip(&values);
+    let merged = merge_layers(named.map(|(path, data)| (path.as_str(), &**data)));
+    let merged = merged.map_err(zk_recipes::Error::from)?;
+    if let Some(merged) = &merged {
+        out.print(&MergedOutput::new(merged))?;
+    }
+    for path in &paths {
+        let layer = ConfigCommand::new(zk, out, path.clone());
+        layer.warn_about_staged_value().await?;
+    }
+    match merged {
+        Some(_) => Ok(()),
+        None => Err(explain_missing_value(zk, &layers.path).await),
+    }
+}
+
+async fn watch(zk: &Handle, out: Printer, layers: LayerArgs) -> Result {
+    let options = ConfigOptions::default().overrides(layers.overrides);
+    let config = Config::<Bytes>::with_options(zk, layers.path, options.codec(Raw));
+    // Fail now if a permission is missing. The stream would keep waiting for it.
+    config.ready().await?;
+    let mut values = config.values();
+    while let Some(value) = values.next().await {
+        out.print(&ValueOutput(&value?))?;
+    }
+    Ok(())
+}
+
+/// A mistyped path would look like a configuration without instances, or without a rollout.
+async fn check_exists(zk: &Handle, path: &str) -> Result {
+    zk.sync(path).await?;
+    match zk.exists(path).await? {
+        Some(_) => Ok(()),
+        None => Err(CliError::NodeMissing(path.to_owned())),
+    }
+}
+
+async fn explain_missing_value(zk: &Handle, path: &str) -> CliError {
+    let has_no_value = || {
+        let argument = as_argument(path);
+        let text = format!("{path} has no value; to see the znodes below it: zk ls -R {argument}");
+        CliError::InvalidData(text)
+    };
+    check_exists(zk, path)
+        .await
+        .err()
+        .unwrap_or_else(has_no_value)
 }

@@ -1,13 +1,13 @@
 //! Prints the values of a configuration in any format, and the reports of its instances.
 
 use std::io::{self, Write};
-use std::time::SystemTime;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
+use zk_recipes::__private::MergedValue;
 use zk_recipes::config::{InstanceReport, Revision, RevisionId, StagedRevision};
 
 use crate::output::{Escaped, Printable, format_date, to_json_line, to_unix_ms};
@@ -93,53 +93,172 @@ impl Printable for RevisionOutput<'_> {
     }
 }
 
+/// The value of several layers, and the layer of each field.
+#[derive(Debug, Serialize)]
+pub(super) struct MergedOutput<'a> {
+    value: Box<RawValue>,
+    /// The path of the layer by the JSON pointer of each field.
+    #[serde(serialize_with = "serialize_pairs")]
+    sources: Vec<(String, &'a str)>,
+}
+
+impl<'a> MergedOutput<'a> {
+    pub(super) fn new(merged: &MergedValue<'a>) -> Self {
+        let json = serde_json::to_string(merged).expect("the parts are valid JSON");
+        Self {
+            value: to_json_line(&json),
+            sources: merged.sources(),
+        }
+    }
+}
+
+fn serialize_pairs<S: Serializer>(pairs: &[(String, &str)], out: S) -> Result<S::Ok, S::Error> {
+    out.collect_map(pairs.iter().map(|(key, value)| (key, value)))
+}
+
+impl Printable for MergedOutput<'_> {
+    fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
+        writeln!(out, "{}", self.value)?;
+        for (pointer, layer) in &self.sources {
+            writeln!(out, "{}\t{}", Escaped(pointer), Escaped(layer))?;
+        }
+        Ok(())
+    }
+}
+
+/// The facts about a published or the staged value.
+#[derive(Debug, Serialize)]
+struct ChangeSummary {
+    #[serde(flatten)]
+    label: RowLabel,
+    time_ms: i64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    author: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    message: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+enum RowLabel {
+    Published {
+        number: i32,
+    },
+    Staged {
+        staged_share: f64,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        canaries: Vec<String>,
+    },
+}
+
+impl ChangeSummary {
+    fn of_published(revision: &Revision<Bytes>) -> Self {
+        Self {
+            label: RowLabel::Published {
+                number: revision.number,
+            },
+            time_ms: to_unix_ms(revision.time),
+            author: revision.author.clone(),
+            message: revision.message.clone(),
+        }
+    }
+
+    fn of_staged(staged: &StagedRevision<Bytes>) -> Self {
+        Self {
+            label: RowLabel::Staged {
+                staged_share: staged.share,
+                canaries: staged.canaries.clone(),
+            },
+            time_ms: to_unix_ms(staged.time),
+            author: staged.author.clone(),
+            message: staged.message.clone(),
+        }
+    }
+
+    /// Writes a line for `status`, unless the change has neither an author nor a message.
+    fn write_note(&self, out: &mut dyn Write) -> io::Result<()> {
+        if self.author.is_none() && self.message.is_none() {
+            return Ok(());
+        }
+        match &self.label {
+            RowLabel::Published { number } => write!(out, "revision {number} was published")?,
+            RowLabel::Staged { .. } => write!(out, "the value was staged")?,
+        }
+        if let Some(author) = &self.author {
+            write!(out, " by {}", Escaped(author))?;
+        }
+        write!(out, " on {}", format_date(self.time_ms))?;
+        match &self.message {
+            Some(message) => writeln!(out, ": {}", Escaped(message)),
+            None => writeln!(out),
+        }
+    }
+}
+
+/// Names the instances that get a staged value.
+pub(super) fn describe_canaries(share: f64, canaries: &[String]) -> String {
+    match canaries {
+        [] => format!("a share of {share}"),
+        _ => Escaped(canaries.join(", ")).to_string(),
+    }
+}
+
 /// A published or the staged value in one line.
 #[derive(Debug, Serialize)]
 pub(super) struct HistoryRow {
     #[serde(flatten)]
-    label: RowLabel,
-    time_ms: i64,
+    change: ChangeSummary,
     #[serde(flatten)]
     field: ValueField,
 }
 
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum RowLabel {
-    Number(i32),
-    StagedShare(f64),
-}
-
 impl HistoryRow {
     pub(super) fn published(revision: &Revision<Bytes>) -> Self {
-        let label = RowLabel::Number(revision.number);
-        Self::new(label, revision.time, &revision.data)
+        Self {
+            change: ChangeSummary::of_published(revision),
+            field: ValueField::new(&revision.data),
+        }
     }
 
     pub(super) fn staged(staged: &StagedRevision<Bytes>) -> Self {
-        let label = RowLabel::StagedShare(staged.share);
-        Self::new(label, staged.time, &staged.data)
-    }
-
-    fn new(label: RowLabel, time: SystemTime, data: &[u8]) -> Self {
         Self {
-            label,
-            time_ms: to_unix_ms(time),
-            field: ValueField::new(data),
+            change: ChangeSummary::of_staged(staged),
+            field: ValueField::new(&staged.data),
         }
     }
 }
 
 impl Printable for HistoryRow {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
-        match self.label {
-            RowLabel::Number(number) => write!(out, "{number}")?,
-            RowLabel::StagedShare(share) => write!(out, "staged {share}")?,
+        let ChangeSummary {
+            label,
+            time_ms,
+            author,
+            message,
+        } = &self.change;
+        match label {
+            RowLabel::Published { number } => write!(out, "{number}")?,
+            RowLabel::Staged {
+                staged_share,
+                canaries,
+            } if canaries.is_empty() => {
+                write!(out, "staged {staged_share}")?;
+            }
+            RowLabel::Staged { canaries, .. } => {
+                write!(out, "staged {}", Escaped(canaries.join(",")))?;
+            }
         }
-        let date = format_date(self.time_ms);
+        let date = format_date(*time_ms);
         match &self.field {
-            ValueField::Value(json) => writeln!(out, "\t{date}\t{json}"),
-            ValueField::ValueBase64(text) => writeln!(out, "\t{date}\tbase64 {text}"),
+            ValueField::Value(json) => write!(out, "\t{date}\t{json}")?,
+            ValueField::ValueBase64(text) => write!(out, "\t{date}\tbase64 {text}")?,
+        }
+        if author.is_some() || message.is_some() {
+            write!(out, "\t{}", Escaped(author.as_deref().unwrap_or_default()))?;
+        }
+        match message {
+            Some(message) => writeln!(out, "\t{}", Escaped(message)),
+            None => writeln!(out),
         }
     }
 }
@@ -159,12 +278,30 @@ impl<'a> RolloutOutput<'a> {
 
 impl Printable for RolloutOutput<'_> {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
-        let count = self.instances.len();
-        let revisions = self.instances.iter().filter_map(|one| one.revision);
-        match revisions.filter(|revision| revision.is_staged).count() {
-            0 => writeln!(out, "{count} of {count} instances use the published value"),
-            staged => writeln!(out, "{staged} of {count} instances use the staged value"),
+        let is_canary = |one: &&InstanceReport| one.revision.is_some_and(|used| used.is_staged);
+        let mut users = Vec::from_iter(self.instances.iter().filter(is_canary));
+        let mut kind = "staged";
+        if users.is_empty() {
+            users.extend(&self.instances);
+            kind = "published";
         }
+        let count = self.instances.len();
+        writeln!(
+            out,
+            "{} of {count} instances use the {kind} value",
+            users.len()
+        )?;
+
+        users.retain(|one| !one.is_confirmed);
+        if !users.is_empty() {
+            let names = Vec::from_iter(users.iter().map(|one| one.name.as_str())).join(", ");
+            writeln!(
+                out,
+                "unconfirmed, because they are older than 0.3.0: {}",
+                Escaped(names)
+            )?;
+        }
+        Ok(())
     }
 }
 
@@ -172,18 +309,23 @@ impl Printable for RolloutOutput<'_> {
 pub(super) struct StatusOutput<'a> {
     config: &'a str,
     staged_share: Option<f64>,
+    published: Option<ChangeSummary>,
+    staged: Option<ChangeSummary>,
     instances: Vec<InstanceReport>,
 }
 
 impl<'a> StatusOutput<'a> {
     pub(super) fn new(
         config: &'a str,
+        published: Option<&Revision<Bytes>>,
         staged: Option<&StagedRevision<Bytes>>,
         instances: Vec<InstanceReport>,
     ) -> Self {
         Self {
             config,
             staged_share: staged.map(|staged| staged.share),
+            published: published.map(ChangeSummary::of_published),
+            staged: staged.map(ChangeSummary::of_staged),
             instances,
         }
     }
@@ -200,10 +342,19 @@ impl Printable for StatusOutput<'_> {
                 "{current} of {count} instances have seen the last change"
             )?,
         }
-        if let Some(share) = self.staged_share {
-            write!(out, "; a value is staged for a share of {share}")?;
+        if let Some(staged) = &self.staged
+            && let RowLabel::Staged {
+                staged_share,
+                canaries,
+            } = &staged.label
+        {
+            let canaries = describe_canaries(*staged_share, canaries);
+            write!(out, "; a value is staged for {canaries}")?;
         }
         writeln!(out)?;
+        for change in self.published.iter().chain(&self.staged) {
+            change.write_note(out)?;
+        }
         for instance in &self.instances {
             let revision = instance.revision.map(|revision| revision.to_string());
             let revision = revision.as_deref().unwrap_or("no value");
@@ -211,6 +362,7 @@ impl Printable for StatusOutput<'_> {
             match &instance.rejection {
                 _ if !instance.is_current => writeln!(out, "\thas not seen the last change")?,
                 Some(reason) => writeln!(out, "\trejects the newest value: {}", Escaped(reason))?,
+                None if !instance.is_confirmed => writeln!(out, "\tunconfirmed")?,
                 None => writeln!(out)?,
             }
         }

@@ -5,6 +5,7 @@
 pub(crate) mod barriers;
 pub(crate) mod basic;
 pub(crate) mod commit;
+pub(crate) mod config;
 pub(crate) mod cron;
 pub(crate) mod handlers;
 pub(crate) mod job_operator;
@@ -97,7 +98,7 @@ impl RecipeWorkload {
             Self::QueueOrder => task.spawn(queues::use_private_queues),
             Self::Ids => task.spawn(values::allocate_ids),
             Self::SharedValue => values::start_shared_value(task),
-            Self::Config => values::start_config(task),
+            Self::Config => config::start_config(task),
             Self::Group => members::start(task, MemberKind::Group),
             Self::Fleet => members::start(task, MemberKind::Fleet),
             Self::Discovery => members::start(task, MemberKind::Discovery),

@@ -14,6 +14,7 @@
 //! | R9 | each item leaves its queue exactly once and not early; in order for a single consumer |
 //! | R10 | no id is allocated twice, and the ids of one allocator grow |
 //! | R11 | a copy of a value has only valid and published values, and in the end the newest one |
+//! | | a wait succeeds only if each instance that it had to count has survived the value |
 //! | R12 | a list of members has only announced states, and in the end exactly the live members |
 //! | R13 | in the end, all work is divided evenly; a task continues at its last saved position |
 //! | R14 | all sites receive the same decision, and a commit needs the votes of all sites |
