@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
-use zk_client::{CancellationToken, Client};
+use zk_client::{Acl, CancellationToken, Client, ErrorKind, Perms};
 use zk_recipes::config::{ConfigOptions, ConfigStoreOptions, RolloutError};
 use zk_recipes::{Config, ConfigStore, Error, JobError, Result};
 
@@ -17,6 +17,7 @@ use crate::config_rollout::{
     LONG_WAIT, publish_twice, start_instance, wait_for_failure, wait_for_reports,
     wait_for_revisions,
 };
+use crate::rights::connect_user;
 
 /// An instance whose handler refuses 0, and panics for 100.
 struct Service {
@@ -136,6 +137,39 @@ async fn a_late_wait_tells_an_orderly_exit_from_a_loss() {
     // An instance that has vanished before a write does not count for it.
     store.publish(&3).await.unwrap();
     assert_eq!(wait_for_revisions(&store).await, ["c=3"]);
+}
+
+#[tokio::test]
+async fn an_instance_that_may_write_only_among_the_reports_leaves_in_order() {
+    let (server, stranger) = start_with_client().await;
+    let (zk, admin) = connect_user(&server, "admin", Perms::ALL).await;
+    let (app, reader) = connect_user(&server, "app", Perms::READ).await;
+    let reporter = Acl::new(
+        Perms::READ | Perms::CREATE | Perms::DELETE,
+        reader.id.clone(),
+    );
+    zk.create("/c", "")
+        .acl([admin.clone(), reader])
+        .await
+        .unwrap();
+    zk.create("/c/instances", "")
+        .acl([admin, reporter])
+        .await
+        .unwrap();
+    let store = publish_twice(&zk).await;
+    let [leaving, _running] = ["a", "b"].map(|name| Service::named(&app, name));
+    wait_for_reports(&store, 2).await;
+    store.stage(&2, 1.0).await.unwrap();
+    leaving.stop().await;
+    assert_eq!(wait_for_revisions(&store).await, ["b=staged"]);
+    for path in [
+        "/c/instances/exits",
+        "/c/staged-instances",
+        "/c/history-notes",
+    ] {
+        let refusal = stranger.get(path).await.unwrap_err();
+        assert_eq!(refusal.kind(), ErrorKind::NoAuth, "{path}");
+    }
 }
 
 #[tokio::test]

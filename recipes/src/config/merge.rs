@@ -212,7 +212,7 @@ mod tests {
     }
 
     /// The algorithm of RFC 7396, section 2.
-    fn merge_patch(target: Value, patch: &Value) -> Value {
+    fn merge_patch(target: &Value, patch: &Value) -> Value {
         let Value::Object(patch) = patch else {
             return patch.clone();
         };
@@ -220,7 +220,7 @@ mod tests {
         for (key, part) in patch {
             let old = target.remove(key).unwrap_or_default();
             if !part.is_null() {
-                target.insert(key.clone(), merge_patch(old, part));
+                target.insert(key.clone(), merge_patch(&old, part));
             }
         }
         target.into()
@@ -246,7 +246,8 @@ mod tests {
             let paths = ["0", "1", "2", "3"];
             let named = paths.into_iter().zip(texts.iter().map(String::as_bytes));
             let merged = merge_layers(named).unwrap().unwrap();
-            let expected = layers[1..].iter().fold(layers[0].clone(), merge_patch);
+            let patches = layers[1..].iter();
+            let expected = patches.fold(layers[0].clone(), |old, patch| merge_patch(&old, patch));
             prop_assert_eq!(&serde_json::from_slice::<Value>(&merged.to_json())?, &expected);
             for (pointer, path) in merged.sources() {
                 let last = layers.iter().rposition(|layer| layer.pointer(&pointer).is_some());

@@ -106,9 +106,10 @@ async fn a_failed_change_is_rolled_back_and_the_history_says_who_and_why() {
     let server = TestServer::start().await.unwrap();
     let zk = server.client().await.unwrap();
     let _instance = start_instance(&zk, "web-1");
+    let set = "config set --wait 60s --rollback /c 0";
+    expect_failure(&server, set, "0 threads; the path has no value again").await;
     let first = "config set --min-ready 0s --wait 60s -m first\ttry /c 1";
     run_zk(&server, first).await.text();
-    let set = "config set --wait 60s --rollback /c 0";
     expect_failure(&server, set, "0 threads; the change is rolled back").await;
     let stage = "config stage --count 1 --wait 60s --rollback /c 0";
     expect_failure(&server, stage, "0 threads; the value is withdrawn").await;
@@ -130,13 +131,13 @@ async fn a_failed_change_is_rolled_back_and_the_history_says_who_and_why() {
     let rows = Vec::from_iter(rows.lines().filter_map(|row| row.splitn(3, '\t').last()));
     let reverted = "1\tme\treverts the previous publication";
     assert_eq!(
-        rows,
+        rows[1..],
         ["1\tme\tfirst\\ttry", "0\tme", reverted, "0\tme\tzero"]
     );
 
     let dump = run_zk(&server, "dump /c").await;
     let copy = TestServer::start().await.unwrap();
-    run_zk_with_input(&copy, &["load", "-"], dump.text())
+    run_zk_with_input(&copy, &["load"], dump.text())
         .await
         .text();
     assert!(

@@ -17,6 +17,9 @@ use crate::error::{CliError, Result};
 use crate::output::Printer;
 use crate::shell::words::as_argument;
 
+const EMPTY_AGAIN_MESSAGE: &str = "the path has no value again; unless it is an override, the \
+                                   instances that have applied the value keep it";
+
 /// One change of a configuration.
 pub(super) struct ConfigChange {
     out: Printer,
@@ -120,6 +123,7 @@ impl ConfigChange {
         }
         let result = match self.store.revert().await {
             Ok(()) if state == "staged" => "the value is withdrawn".to_owned(),
+            Ok(()) if self.store.get().await == Ok(None) => EMPTY_AGAIN_MESSAGE.to_owned(),
             Ok(()) => "the change is rolled back".to_owned(),
             Err(Error::Rollout(RolloutError::Superseded)) => {
                 "nothing is rolled back, so that the later change stays".to_owned()
