@@ -296,13 +296,18 @@ async fn a_promotion_is_refused_exactly_if_a_lost_instance_was_a_canary() {
         }
         wait_for_reports(&store, 2).await;
         let was_canary = lost.current() == Some(value.into());
+        let has_other_canary = running.current() == Some(value.into());
         drop(lost);
         wait_for_reports(&store, 1).await;
         if was_canary {
             assert_eq!(lost_names(refuse_promotion(&zk).await), ["a"]);
             store.force_promote().await.unwrap();
-        } else {
+        } else if has_other_canary {
             or_timeout(store.promote()).await.unwrap();
+        } else {
+            let error = refuse_promotion(&zk).await;
+            assert!(matches!(error, RolloutError::NoCanary { .. }), "{error}");
+            store.force_promote().await.unwrap();
         }
         assert_eq!(store.get().await, Ok(Some(value)));
         drop(running);
@@ -327,8 +332,61 @@ async fn a_promotion_needs_the_confirmation_of_each_canary_that_has_not_left() {
     assert_eq!(run_until_blocked(&zk, &mut promotion).await, None);
     assert_eq!(other.applied.load(Ordering::Relaxed), 1);
     canary.stop().await;
-    or_timeout(promotion).await.unwrap();
+    let error = or_timeout(promotion).await.unwrap_err();
+    assert!(
+        matches!(error, Error::Rollout(RolloutError::NoCanary { .. })),
+        "{error}"
+    );
+
+    store.stage_for_instances(&2, ["b"]).await.unwrap();
+    or_timeout(store.promote()).await.unwrap();
     assert_eq!(wait_for_revisions(&store).await, ["b=2"]);
+}
+
+#[tokio::test]
+async fn other_canaries_for_the_same_value_hide_no_failure() {
+    let (_server, zk) = start_with_client().await;
+    let store = publish_twice(&zk).await;
+    let [lost, _strict, _other] =
+        [("a", 9), ("b", 2), ("c", 9)].map(|(name, max)| start_instance(&zk, name, max));
+    wait_for_reports(&store, 3).await;
+    let stage_in_turn = async |value, names: [&str; 3]| {
+        for name in names {
+            store.stage_for_instances(&value, [name]).await.unwrap();
+            wait_for_reports(&store, 3).await;
+        }
+    };
+    stage_in_turn(3, ["b", "a", "c"]).await;
+    let error = refuse_promotion(&zk).await.to_string();
+    assert!(error.starts_with("the instance b rejects"), "{error}");
+    stage_in_turn(2, ["b", "a", "c"]).await;
+    or_timeout(store.promote()).await.unwrap();
+
+    stage_in_turn(1, ["a", "b", "c"]).await;
+    drop(lost);
+    wait_for_reports(&store, 2).await;
+    assert_eq!(lost_names(refuse_promotion(&zk).await), ["a"]);
+}
+
+#[tokio::test]
+async fn a_value_that_has_failed_for_good_gets_another_call_when_it_is_published_again() {
+    let (_server, zk) = start_with_client().await;
+    let store = publish_twice(&zk).await;
+    let config = Config::<u32>::with_options(&zk, "/c", ConfigOptions::default().report_as("a"));
+    let mut failure = Some(JobError::permanent("once"));
+    let handler = move |_| ready(failure.take().map_or(Ok(()), Err));
+    tokio::spawn(async move { config.run(pending::<()>(), handler).await });
+    let is_rejected = async || {
+        store
+            .instances()
+            .await
+            .unwrap()
+            .iter()
+            .any(|one| one.rejection.is_some())
+    };
+    or_timeout(async { while !is_rejected().await {} }).await;
+    store.publish(&1).await.unwrap();
+    assert_eq!(wait_for_revisions(&store).await, ["a=2"]);
 }
 
 #[tokio::test]

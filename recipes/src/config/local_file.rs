@@ -41,6 +41,10 @@ impl Replacement {
     pub fn prepare(path: PathBuf, data: &[u8]) -> io::Result<Self> {
         // A symlink stays a symlink. Processes that share the file use different temporary files.
         let path = follow_symlink(path);
+        if fs::metadata(&path).is_ok_and(|metadata| !metadata.is_file()) {
+            // The rename would replace a device such as /dev/null.
+            return Err(io::Error::other("it is not a regular file"));
+        }
         let mut name = OsString::from(format!(".{:x}.", rand::random::<u64>()));
         name.push(path.file_name().unwrap_or_default());
         let temporary = path.with_file_name(name);

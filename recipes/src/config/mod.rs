@@ -22,6 +22,7 @@ pub(crate) mod report;
 mod reporter;
 mod revision_id;
 mod rollout_error;
+mod roster;
 mod saved_value;
 mod staging;
 mod store;

@@ -298,14 +298,14 @@ impl<T, C> ConfigStore<T, C> {
     /// there are instances to record.
     async fn read_replaced_roster(&self, new: &Roster) -> Result<Option<Stat>> {
         let old = match self.zk.get(self.roster_path()).optional().await {
-            Err(error) if error.kind() == ErrorKind::NoAuth && new.reports.is_empty() => None,
+            Err(error) if error.kind() == ErrorKind::NoAuth && new.is_empty() => None,
             old => old?,
         };
         match old {
             Some(node) if Roster::from_node(&node.data, &node.stat).is_some() => {
                 Ok(Some(node.stat))
             }
-            Some(_) if !new.reports.is_empty() => Err(Error::ForeignZnode {
+            Some(_) if !new.is_empty() => Err(Error::ForeignZnode {
                 path: self.roster_path(),
                 expected: "a list of instances",
             }),
@@ -318,7 +318,7 @@ impl<T, C> ConfigStore<T, C> {
         let path = self.roster_path();
         match old {
             Some(old) => txn.op(self.zk.set(path, roster.encode()).version(old.version)),
-            None if roster.reports.is_empty() => txn,
+            None if roster.is_empty() => txn,
             None => {
                 let create = self.zk.create(path, roster.encode());
                 txn.op(create.acl_like(&self.path, AclRole::Copy))

@@ -11,26 +11,33 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use rand::RngExt;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
-use zk_client::{Handle, RetryPolicy};
+use zk_client::{Handle, RetryPolicy, State};
 use zk_proto::inheritance::AclRole;
 
 use super::report::{Rejection, ReportRecord};
 use super::{ActiveRevision, RevisionId};
 use crate::cache::znode_cache::Snapshot;
-use crate::group::exit_log::ExitLog;
+use crate::error::Error;
+use crate::group::exit_log::{ExitLog, ExitLogLayout};
 use crate::group::keep_alive::{ConflictPolicy, KeepAliveNode, NodeSpec};
 use crate::handler::RECORD_TIMEOUT;
 use crate::layout::config::{CONFIG_REPORTS, REPORT_EXIT_LOGS};
 use crate::layout::{child_path, escape_name};
-use crate::support::attempts::while_connected;
+use crate::support::attempts::{wait_for_disconnect, while_connected};
 use crate::support::environment::{acl_poll_interval, rng};
 use crate::support::hash::StableHasher;
 use crate::support::parents::ParentRule;
 
 /// A value waits at most this long for the empty report, because the servers may accept no writes.
 const FIRST_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A deployment can stop a whole fleet at once, and the instances of one log take turns.
+const EXIT_LOGS: ExitLogLayout = ExitLogLayout {
+    directory: REPORT_EXIT_LOGS,
+    log_count: 64,
+};
 
 /// The field `seen` of the empty report. It is no revision's id.
 const NOTHING_SEEN: &str = "0x";
@@ -145,21 +152,21 @@ impl Reporter {
     /// Records an orderly exit, and deletes the reports. An instance that rejects a value records
     /// no exit, because its rejection would otherwise disappear.
     pub(super) async fn leave(self) {
+        let zk = &self.zk;
         let node_name = &self.node_name;
         let exits = self.layers.into_iter().map(async |layer| {
             let Some(node) = layer.node.filter(|_| !layer.rejects_last_write) else {
                 return;
             };
             let log = exit_log_of(&layer.path, node_name);
-            let error = match timeout(RECORD_TIMEOUT, log.leave(node)).await {
-                Ok(Ok(())) => return,
-                Ok(Err(error)) => error.to_string(),
-                Err(elapsed) => elapsed.to_string(),
+            let left = tokio::select! {
+                biased;
+                left = log.leave(node) => left,
+                () = wait_for_outage(zk) => Err(Error::NotConnected),
             };
-            warn!(
-                path = layer.path,
-                error, "cannot record the exit, so it counts as a loss"
-            );
+            if let Err(error) = left {
+                warn!(path = layer.path, %error, "cannot record the exit, so it counts as a loss");
+            }
         });
         join_all(Vec::from_iter(exits)).await;
     }
@@ -175,11 +182,18 @@ impl LayerReport {
 
 /// The log in which the owner of this report records an orderly exit.
 pub(super) fn exit_log_of(path: &str, node_name: &str) -> ExitLog {
-    ExitLog::new(
-        &child_path(path, CONFIG_REPORTS),
-        REPORT_EXIT_LOGS,
-        node_name,
-    )
+    ExitLog::new(&child_path(path, CONFIG_REPORTS), EXIT_LOGS, node_name)
+}
+
+/// Waits until the client has lost its connection, and has none a few seconds later.
+async fn wait_for_outage(zk: &Handle) {
+    loop {
+        wait_for_disconnect(zk).await;
+        sleep(RECORD_TIMEOUT).await;
+        if zk.state() != State::Connected {
+            return;
+        }
+    }
 }
 
 fn report_spec(zk: &Handle, path: &str, node_name: &str) -> NodeSpec {

@@ -1,5 +1,7 @@
 //! The reasons why the instances do not work with a value.
 
+use std::collections::BTreeSet;
+
 use zk_client::__private::Escaped;
 
 /// The number of instances that the text of an error names.
@@ -25,7 +27,8 @@ pub enum RolloutError {
     },
     /// The reports of some instances have vanished without an orderly exit.
     #[error(
-        "these instances have crashed, were cut off, or have stopped without an orderly exit: {}{}",
+        "these instances have crashed, were cut off, or have stopped after a rejection or without \
+         an orderly exit: {}{}",
         join_names(lost),
         describe_pending(pending)
     )]
@@ -97,7 +100,9 @@ fn describe_pending(names: &[String]) -> String {
     }
 }
 
+/// An instance that keeps restarting has several reports, and appears once.
 fn join_names(names: &[String]) -> String {
+    let names = BTreeSet::from_iter(names);
     let named = names.iter().take(NAMED_INSTANCES_MAX);
     let text = Vec::from_iter(named.map(|name| Escaped(name).to_string())).join(", ");
     match names.len().saturating_sub(NAMED_INSTANCES_MAX) {

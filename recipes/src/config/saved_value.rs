@@ -79,6 +79,10 @@ impl SavedValue {
         }
     }
 
+    pub(super) fn written(&self) -> Option<&[Bytes]> {
+        self.written.as_deref()
+    }
+
     /// Stores the layers, unless the file already has them.
     pub(super) async fn write(&mut self, layers: Vec<Bytes>) {
         if self.written.as_ref() == Some(&layers) {

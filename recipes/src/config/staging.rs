@@ -13,7 +13,7 @@ use super::publication::{ConfigNodes, Publication};
 use super::report::{Report, Reports, read_named_reports};
 use super::{ConfigStore, RolloutError};
 use crate::error::{Error, Result};
-use crate::layout::config::{Note, Roster, StagedValue};
+use crate::layout::config::{Note, StagedValue};
 use crate::support::arguments::{check_path, check_share, invalid_argument};
 use crate::support::clock::from_unix_ms;
 use crate::support::environment::rng;
@@ -143,14 +143,15 @@ impl<T, C> ConfigStore<T, C> {
     ///
     /// First, each [reporting](crate::Config#reports) canary must have confirmed the value. This
     /// waits for that, at most for 30 s and the value's
-    /// [`min_ready`](super::ConfigStoreOptions::min_ready). The canaries that were reporting at the
-    /// last call of `stage` count, and those that report now. A lost instance of version 0.2.0 may
-    /// have been in any share, so it counts too.
+    /// [`min_ready`](super::ConfigStoreOptions::min_ready). The canaries that report now count, and
+    /// those that were reporting at a call that has staged this value. A lost instance of version
+    /// 0.2.0 may have been in any share, so it counts too. A canary that has died after its
+    /// confirmation is lost only when its session expires.
     ///
     /// # Errors
     /// [`NoNode`](zk_client::ErrorKind::NoNode) if no value is staged. [`Error::Rollout`] if a
-    /// canary rejects the value, was lost, or does not confirm it. Otherwise as
-    /// [`stage`](Self::stage).
+    /// canary rejects the value, was lost, or does not confirm it, or if instances report and none
+    /// is a canary. Otherwise as [`stage`](Self::stage).
     pub async fn promote(&self) -> Result<()>
     where
         C: Decoder<T>,
@@ -211,9 +212,8 @@ impl<T, C> ConfigStore<T, C> {
                 data: data.clone(),
             };
             let record = staged.encode()?;
-            let is_written = self
-                .try_stage(&record, &to_roster(&reports), &nodes)
-                .await?;
+            let roster = self.prepare_roster(&staged, &reports, &nodes).await?;
+            let is_written = self.try_stage(&record, &roster, &nodes).await?;
             if is_written {
                 self.record_write(OwnWrite {
                     kind: WriteKind::Staged(record),
@@ -248,7 +248,7 @@ impl<T, C> ConfigStore<T, C> {
             if !is_forced && confirmed != Some(id) && (has_roster || nodes.may_have_reports()) {
                 // This client must be able to withdraw the value meanwhile.
                 drop(turn);
-                match self.wait_for_canaries(id, node, staged).await {
+                match self.wait_for_canaries(id, &node.stat, staged).await {
                     Err(Error::Rollout(RolloutError::Superseded)) => {}
                     waited => confirmed = waited.map(|()| Some(id))?,
                 }
@@ -270,13 +270,6 @@ impl<T, C> ConfigStore<T, C> {
                 return Ok(());
             }
         }
-    }
-}
-
-fn to_roster(reports: &Reports) -> Roster {
-    let to_entry = |(name, report): (&String, &Report)| (name.clone(), report.record.id_hash);
-    Roster {
-        reports: reports.iter().map(to_entry).collect(),
     }
 }
 

@@ -77,7 +77,7 @@ const REVERT_MESSAGE: &str = "reverts the previous publication";
 /// <path>/history/v-<sequence>   each published value
 /// <path>/history-notes/v-<…>    its author, message and `min_ready`, if it has any
 /// <path>/instances/<name>-<id>  the report of each instance that has `report_as`
-/// <path>/instances/exits/<…>    the orderly exits of such instances, in at most 16 znodes
+/// <path>/instances/exits/<…>    the orderly exits of such instances, in at most 64 znodes
 /// ```
 ///
 /// Your own znodes can have these names too. A store never changes or returns a znode whose kind or

@@ -220,13 +220,15 @@ impl<T: Send + Sync + 'static> Config<T> {
     /// | returns [`snooze`](JobError::snooze) | stays as it is | after that delay |
     ///
     /// One call runs at a time, as a task of its own. After it, the handler gets the newest value.
+    /// A failed value also gets another call if it is published again.
     /// A handler that fails should leave the application on its previous value. The `Config` is
     /// then [stale](Self::is_stale), and its [file](ConfigOptions::file) keeps the previous value.
     /// [`current`](Self::current) does not depend on the handler.
     ///
     /// At the shutdown, a running handler gets the [grace](ConfigOptions::shutdown_grace). The
-    /// instance then records an orderly exit within 3 s, unless it rejects the newest value. It
-    /// has no report from then on, until the next call of `run`.
+    /// instance then records an orderly exit, unless it rejects the newest value. That ends 3 s
+    /// after the grace at the latest, and after 3 s without a connection. The instance has no
+    /// report from then on, until the next call of `run`.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) while a clone runs a handler.

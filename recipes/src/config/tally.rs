@@ -36,7 +36,7 @@ pub(super) struct Target {
 
 impl Target {
     /// Whether the instance with this report and this id counts.
-    pub(super) fn counts(&self, node_name: &str, id: Option<StableHasher>) -> bool {
+    fn counts(&self, node_name: &str, id: Option<StableHasher>) -> bool {
         match &self.staged {
             Some((staged, czxid)) if self.counts_only_canaries => {
                 staged.selects(*czxid, parse_report_name(node_name).as_deref(), id)
@@ -62,6 +62,8 @@ impl Target {
 pub(super) struct Tally {
     pub(super) target: Target,
     reports: Reports,
+    /// The instances that count from the start.
+    roster: BTreeSet<String>,
     /// The instances whose reports must not vanish.
     counted: BTreeSet<String>,
     /// The counted instances that must be ready.
@@ -78,6 +80,7 @@ impl Tally {
         Self {
             target,
             reports: Reports::new(),
+            roster: required.clone(),
             counted: required.clone(),
             required,
             foreign: BTreeSet::new(),
@@ -88,7 +91,7 @@ impl Tally {
     pub(super) fn insert(&mut self, node_name: String, report: Report) {
         if self.target.counts(&node_name, report.record.id_hash) {
             self.counted.insert(node_name.clone());
-        } else {
+        } else if !self.roster.contains(&node_name) {
             self.excuse(&node_name);
         }
         self.reports.insert(node_name, report);
@@ -187,13 +190,14 @@ impl Tally {
         let reported = self.required.len() - pending.len();
         if !pending.is_empty() {
             Err(RolloutError::TimedOut { reported, pending })
-        } else if self.has_proof() || self.target.counts_only_canaries {
+        } else if self.has_proof() {
             let reports = self.reports.values();
             let ready = reports.filter(|report| self.target.is_ready(report));
             Ok(to_instance_reports(ready, self.target.id))
-        } else if reported == 0 {
+        } else if self.reports.is_empty() {
             Err(RolloutError::NoReports)
         } else {
+            let reported = self.reports.len();
             Err(RolloutError::NoCanary { reported })
         }
     }

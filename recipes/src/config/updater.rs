@@ -349,8 +349,12 @@ impl<T> ConfigUpdater<T> {
             value: Arc::clone(&current.value),
             revisions: current.layers.iter().map(LayerValue::revision).collect(),
         });
+        let has_failed = self.shows_failure;
         self.states.send_modify(|state| {
-            if self.current_data != data {
+            // The handler gets another attempt at a failed value that is published again.
+            let both = state.value.as_ref().zip(active.as_ref());
+            let has_new_revision = both.is_some_and(|(old, new)| old.revisions != new.revisions);
+            if self.current_data != data || (has_failed && has_new_revision) {
                 self.current_data = data;
                 state.value = active;
                 state.version += 1;
@@ -409,9 +413,21 @@ impl<T> ConfigUpdater<T> {
         if self.progress.has_failed() != self.shows_failure {
             self.publish(self.status.clone());
         }
-        if is_applied && self.staged.is_none() {
+        if is_applied && !self.hides_unsaved_layer() {
             self.save_file().await;
         }
+    }
+
+    /// Whether a staged layer replaces a published one that the file lacks. The application may
+    /// have failed to apply that one.
+    fn hides_unsaved_layer(&self) -> bool {
+        let written = self.file.as_ref().and_then(SavedValue::written);
+        let (Some(staged), Some(written), Some(unsaved)) = (&self.staged, written, &self.unsaved)
+        else {
+            return false;
+        };
+        let mut layers = staged.layers.iter().zip(written.iter().zip(unsaved));
+        layers.any(|(used, (old, new))| used.is_staged && old != new)
     }
 }
 

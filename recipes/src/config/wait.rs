@@ -5,20 +5,21 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::try_join_all;
 use tokio::time::{Instant, sleep_until, timeout_at};
-use zk_client::Node;
+use zk_client::Stat;
 
 use super::own_write::{OwnWrite, WriteKind};
 use super::report::{
     Report, list_reports, read_config_reports, read_report_nodes, read_reports, select_report_names,
 };
 use super::reporter::exit_log_of;
+use super::roster::find_canaries;
 use super::tally::{Tally, Target};
 use super::{CACHE_SCOPE, ConfigStore, InstanceReport, RevisionId, RolloutError};
 use crate::cache::Change;
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Snapshot, ZnodeCache};
 use crate::error::{Error, Result};
 use crate::layout::child_path;
-use crate::layout::config::{CONFIG_REPORTS, Roster, StagedValue};
+use crate::layout::config::{CONFIG_REPORTS, FormerRejection, StagedValue};
 use crate::support::arguments::{DURATION_MAX, check_path};
 use crate::support::attempts::while_connected;
 use crate::support::clock::now;
@@ -92,28 +93,33 @@ impl<T, C> ConfigStore<T, C> {
         self.finish_wait(tally, earliest_end, deadline).await
     }
 
-    /// Waits until the canaries of this staged value have confirmed it. There may be none.
+    /// Waits until the canaries of this staged value have confirmed it. If any instance reports,
+    /// there must be a canary.
     pub(super) async fn wait_for_canaries(
         &self,
         id: RevisionId,
-        node: &Node,
+        stat: &Stat,
         staged: StagedValue,
     ) -> Result<()> {
+        let roster = self.read_roster(stat).await?;
+        let had_reports = !roster.is_empty();
+        let canaries = find_canaries(&roster, &staged, stat);
+        if let Some(FormerRejection { instance, reason }) = roster.former_rejection {
+            return Err(RolloutError::Rejected { instance, reason }.into());
+        }
         let min_ready = staged.note.min_ready();
         let target = Target {
             id,
-            staged: Some((staged, node.stat.czxid)),
+            staged: Some((staged, stat.czxid)),
             min_ready,
             counts_only_canaries: true,
         };
-        let roster = self.zk.get(self.roster_path()).optional().await?;
-        let roster = roster.filter(|roster| roster.stat.mzxid == node.stat.mzxid);
-        let roster = roster.and_then(|roster| Roster::from_node(&roster.data, &roster.stat));
-        let mut canaries = roster.unwrap_or_default().reports;
-        canaries.retain(|node_name, id| target.counts(node_name, *id));
-        let tally = Tally::new(target, canaries.into_keys());
         let deadline = now() + CANARY_TIMEOUT + min_ready;
-        self.finish_wait(tally, now(), deadline).await.map(drop)
+        let tally = Tally::new(target, canaries);
+        match self.finish_wait(tally, now(), deadline).await {
+            Err(Error::Rollout(RolloutError::NoReports)) if !had_reports => Ok(()),
+            waited => waited.map(drop),
+        }
     }
 
     /// Returns the tally for the newest write, and the time before which the wait cannot succeed.

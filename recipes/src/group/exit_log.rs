@@ -1,7 +1,7 @@
 //! Shows whether the owner of a deleted znode has left on purpose.
 //!
 //! ```text
-//!  <parent>/<directory>/<0-15>   persistent; lines "<first czxid> <last czxid> <id>"
+//!  <parent>/<directory>/<number>  persistent; lines "<first czxid> <last czxid> <id>"
 //! ```
 //!
 //! An owner that leaves on purpose adds a line at the top of an exit log before it deletes its
@@ -23,8 +23,15 @@ use crate::guard::held_nodes::delete_owned_node;
 use crate::layout::{child_path, is_exit_log, parse_exit_line};
 use crate::support::attempts::{RetryExt, until_session_ends};
 
-const EXIT_LOG_COUNT: usize = 16;
-const EXIT_LOG_BYTES_MAX: usize = 16 << 10;
+/// The size of all logs in one directory.
+const DIRECTORY_BYTES_MAX: usize = 256 << 10;
+
+/// The directory of some exit logs. All its clients must agree on their number.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ExitLogLayout {
+    pub(crate) directory: &'static str,
+    pub(crate) log_count: usize,
+}
 
 /// The exit log that has the lines of one id.
 #[derive(Debug)]
@@ -33,16 +40,18 @@ pub(crate) struct ExitLog {
     /// The znode whose ACL a new log inherits.
     acl_source: String,
     id: String,
+    bytes_max: usize,
 }
 
 impl ExitLog {
-    /// The logs are in the child `directory` of the znode `parent`.
-    pub(crate) fn new(parent: &str, directory: &str, id: &str) -> Self {
-        let number = id.bytes().map(usize::from).sum::<usize>() % EXIT_LOG_COUNT;
+    /// The directory of the logs is a child of the znode `parent`.
+    pub(crate) fn new(parent: &str, layout: ExitLogLayout, id: &str) -> Self {
+        let number = id.bytes().map(usize::from).sum::<usize>() % layout.log_count;
         Self {
-            path: child_path(parent, &format!("{directory}/{number}")),
+            path: child_path(parent, &format!("{}/{number}", layout.directory)),
             acl_source: parent.to_owned(),
             id: id.to_owned(),
+            bytes_max: DIRECTORY_BYTES_MAX / layout.log_count,
         }
     }
 
@@ -85,7 +94,10 @@ impl ExitLog {
                     expected: "an exit log",
                 });
             }
-            Ok((Some(prepend_exit_line(&line, old_lines)), ()))
+            Ok((
+                Some(prepend_exit_line(&line, old_lines, self.bytes_max)),
+                (),
+            ))
         });
         let logged = until_session_ends(node.session(), add_line).await;
 
@@ -104,9 +116,9 @@ impl ExitLog {
 }
 
 /// Adds a line at the top of an exit log, and drops the oldest lines that no longer fit.
-fn prepend_exit_line(line: &str, log: &[u8]) -> Bytes {
+fn prepend_exit_line(line: &str, log: &[u8], bytes_max: usize) -> Bytes {
     let mut lines = [line.as_bytes(), log].concat();
-    lines.truncate(EXIT_LOG_BYTES_MAX.max(line.len()));
+    lines.truncate(bytes_max.max(line.len()));
     if let Some(last_newline) = lines.iter().rposition(|byte| *byte == b'\n') {
         lines.truncate(last_newline + 1);
     }

@@ -18,7 +18,7 @@ use zk_client::{AsHandle, Handle, IntoData};
 use zk_proto::inheritance::AclRole;
 
 use super::PersistentNode;
-use super::exit_log::ExitLog;
+use super::exit_log::{ExitLog, ExitLogLayout};
 use crate::cache::{CachedNode, Change, ChildrenCache, Snapshot};
 use crate::error::{Error, Result};
 use crate::layout::{FLEET_AGENTS, FLEET_EXIT_LOGS, child_path};
@@ -27,6 +27,11 @@ use crate::support::attempts::RetryExt;
 use crate::support::clock::now;
 use crate::support::options::options;
 use crate::support::stream::named_stream;
+
+const EXIT_LOGS: ExitLogLayout = ExitLogLayout {
+    directory: FLEET_EXIT_LOGS,
+    log_count: 16,
+};
 
 options! {
     /// Options of a [`Fleet`].
@@ -140,7 +145,7 @@ impl Fleet {
     }
 
     fn exit_log(&self, id: &str) -> ExitLog {
-        ExitLog::new(&self.path, FLEET_EXIT_LOGS, id)
+        ExitLog::new(&self.path, EXIT_LOGS, id)
     }
 
     /// Reads whether the agent of a deleted znode has left on purpose.

@@ -9,13 +9,13 @@
 //!  <path>/history/v-0000000017   persistent, no children: a value that was published
 //!  <path>/history-notes/v-…      persistent, no children: {"author":"ann@ops-1", …}
 //!  <path>/instances/<name>-<id>  ephemeral: {"seen":"0x1a", …}
-//!  <path>/instances/exits/<0-15> persistent: the exit logs of the reports
+//!  <path>/instances/exits/<0-63> persistent: the exit logs of the reports
 //! ```
 //!
 //! An application can have its own znodes with these names, such as the key `staged` in a tree of
 //! settings. So a znode belongs to the configuration only if its kind and its data fit too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use base64::Engine;
@@ -135,6 +135,7 @@ pub(crate) enum ConfigPart {
     Roster,
     History,
     Revision,
+    Notes,
     Note,
 }
 
@@ -146,6 +147,7 @@ impl ConfigPart {
             (CONFIG_STAGED, _) => Some(Self::Staged),
             (CONFIG_ROSTER, _) => Some(Self::Roster),
             (CONFIG_HISTORY, _) => Some(Self::History),
+            (CONFIG_NOTES, _) => Some(Self::Notes),
             (name, CONFIG_NOTES) => parse_revision_name(name).map(|_| Self::Note),
             (name, CONFIG_HISTORY) => parse_revision_name(name).map(|_| Self::Revision),
             _ => None,
@@ -157,6 +159,7 @@ impl ConfigPart {
         match self {
             Self::Staged => is_staged_value(data, stat),
             Self::Roster => Roster::from_node(data, stat).is_some(),
+            Self::Notes => data.is_empty() && stat.num_children > 0,
             Self::Note => Note::from_node(data, stat).is_some(),
             Self::History => decode_object::<GapRecord>(data).is_ok(),
             Self::Revision => is_persistent_leaf(stat),
@@ -298,6 +301,19 @@ impl Note {
 pub(crate) struct Roster {
     /// The hashed id of each instance by the name of its report, if the report has shown it.
     pub(crate) reports: BTreeMap<String, Option<StableHasher>>,
+    /// The reports of the instances that earlier calls have staged the same value for.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) former_canaries: BTreeSet<String>,
+    /// The rejection of one of these. Its report no longer shows it, unless it is still a canary.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) former_rejection: Option<FormerRejection>,
+}
+
+/// An instance that has rejected the staged value, and its reason.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FormerRejection {
+    pub(crate) instance: String,
+    pub(crate) reason: String,
 }
 
 impl Roster {
@@ -306,6 +322,10 @@ impl Roster {
         decode_object(data)
             .ok()
             .filter(|_| is_persistent_leaf(stat))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.reports.is_empty() && self.former_canaries.is_empty()
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {

@@ -1,6 +1,7 @@
 //! `config follow` keeps a file up to date, and reports the results of the program's commands.
 
 use std::fs;
+use std::os::unix::net::UnixListener;
 use std::path::Path;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -52,8 +53,21 @@ async fn the_file_has_only_values_that_the_program_accepts() {
     let id = Pid::from_raw(follower.id().unwrap().try_into().unwrap());
     kill_process(id.unwrap(), Signal::TERM).unwrap();
     wait_for_output(follower).await.text();
-    run_zk(&server, "config promote /c/eu").await.text();
+    let refused = run_zk(&server, "config promote /c/eu").await;
+    refused.assert_exit(1, "because no instance has reported");
+    let status = run_zk(&server, "config status /c/eu").await;
+    assert!(status.text().contains("web-1 has no report"), "{status:?}");
     assert_eq!(fs::read_dir(&directory).unwrap().count(), 2);
+}
+
+#[tokio::test]
+async fn an_output_that_is_no_regular_file_stays() {
+    let server = TestServer::start().await.unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let _socket = UnixListener::bind(directory.path().join("c.json")).unwrap();
+    let _follower = start_follower(&server, directory.path(), "1m");
+    let refused = publish(&server, "/c", "1").await;
+    refused.assert_exit(1, "cannot write c.json: it is not a regular file");
 }
 
 #[tokio::test]

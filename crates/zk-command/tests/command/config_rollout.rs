@@ -86,12 +86,7 @@ async fn a_script_stages_promotes_and_withdraws_and_sees_each_result() {
         "web\\t1\t2\trejects the newest value: not a valid value: 0 threads"
     );
     expect_output(&server, "config withdraw --wait 60s /c", published).await;
-    expect_output(
-        &server,
-        "config rollback --min-ready 0s --wait 60s /c 0",
-        published,
-    )
-    .await;
+    expect_output(&server, "config rollback --wait 60s /c 0", published).await;
     let status = run_zk(&server, "config status /c --json").await.json();
     assert_eq!(status[0]["instances"][0]["revision"]["number"], 3);
 

@@ -53,7 +53,7 @@ pub(crate) enum ConfigVerb {
     /// Publish the staged value to all instances
     ///
     /// This first waits up to 30s for the canaries to confirm the value. It fails if one of them
-    /// rejects the value, was lost, or does not confirm it.
+    /// rejects the value, was lost or does not confirm it, or if no reporting instance is a canary.
     Promote {
         /// Publish the value whatever the canaries report
         #[arg(long)]
@@ -103,8 +103,11 @@ pub(crate) enum ConfigVerb {
     },
     /// Publish an earlier value again
     Rollback {
+        /// The reason for the change, for the history
+        #[arg(short, long, value_name = "TEXT")]
+        message: Option<String>,
         #[command(flatten)]
-        change: ChangeArgs,
+        wait: WaitArg,
         /// The configuration
         path: String,
         /// Its number in the history
@@ -174,8 +177,8 @@ pub(crate) struct ChangeArgs {
 
 #[derive(Debug, Clone, Copy, Default, Args)]
 pub(crate) struct WaitArg {
-    /// Wait this long, plus --min-ready, until all reporting instances have confirmed the value.
-    /// Fail if one rejects it or is lost, or if none reports
+    /// Wait this long, plus the time for a confirmation, until all reporting instances have
+    /// confirmed the value. Fail if one rejects it or is lost, or if none reports
     #[arg(long, value_parser = parse_duration, value_name = "D")]
     pub(super) wait: Option<Duration>,
 }

@@ -41,7 +41,8 @@ this instance rejects the value, and its report has the end of the command's out
 
 After a failed --check, the file stays as it is, and zk retries with a backoff of up to 10s. After a
 failed --reload, zk restores the file, and runs --reload again. If that succeeds, zk waits for the
-next value. Otherwise it retries. zk cannot see the program, so let --reload verify that it works.
+next publication. Otherwise it retries. Without an earlier file, the new one stays. zk cannot see
+the program, so let --reload verify that it works. zk does not notice if others change the file.
 
 An existing file keeps its owner and mode, and a new one gets the mode 600. zk waits for the servers
 without a time limit, and runs until it receives a signal. That counts as an orderly exit.";

@@ -19,7 +19,7 @@ use crate::session::CliSession;
 use crate::shell::words::as_argument;
 use crate::verbs::value_file::{check_unique_keys, parse_json};
 pub(crate) use args::ConfigVerb;
-use args::{CanaryArgs, LayerArgs, ValueArgs};
+use args::{CanaryArgs, ChangeArgs, LayerArgs, ValueArgs};
 use output::{
     HistoryRow, MergedOutput, RevisionOutput, StatusOutput, ValueOutput, describe_canaries,
 };
@@ -70,12 +70,16 @@ pub(crate) async fn run_config_verb(
         } => change(path, args).promote(force).await,
         ConfigVerb::Withdraw { wait, path } => ConfigChange::withdraw(zk, out, path, wait).await,
         ConfigVerb::Rollback {
-            change: mut args,
+            message,
+            wait,
             path,
             number,
         } => {
-            let default_message = format!("rolls back to revision {number}");
-            args.message.get_or_insert(default_message);
+            let args = ChangeArgs {
+                message: message.or_else(|| Some(format!("rolls back to revision {number}"))),
+                wait,
+                ..ChangeArgs::default()
+            };
             change(path, args).rollback(number).await
         }
         ConfigVerb::Follow(_) => usage_error("config follow works only on the command line"),

@@ -1,5 +1,6 @@
 //! Prints the values of a configuration in any format, and the reports of its instances.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use base64::Engine;
@@ -348,8 +349,12 @@ impl Printable for StatusOutput<'_> {
                 canaries,
             } = &staged.label
         {
-            let canaries = describe_canaries(*staged_share, canaries);
-            write!(out, "; a value is staged for {canaries}")?;
+            let all = describe_canaries(*staged_share, canaries);
+            write!(out, "; a value is staged for {all}")?;
+            let names = BTreeSet::from_iter(self.instances.iter().map(|one| &one.name));
+            for canary in canaries.iter().filter(|canary| !names.contains(canary)) {
+                write!(out, "; {} has no report", Escaped(canary))?;
+            }
         }
         writeln!(out)?;
         for change in self.published.iter().chain(&self.staged) {

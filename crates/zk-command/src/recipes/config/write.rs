@@ -13,7 +13,7 @@ use super::args::{CanaryArgs, ChangeArgs, WaitArg};
 use super::author::current_author;
 use super::output::RolloutOutput;
 use super::{RawStore, check_exists};
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, print_notice};
 use crate::output::Printer;
 use crate::shell::words::as_argument;
 
@@ -111,7 +111,13 @@ impl ConfigChange {
                 None => json!({ "config": self.path }),
             })?);
         };
-        let error = match self.store.wait_for_instances(timeout).await {
+        let mut interruption = InterruptionNotice {
+            is_json: self.out.is_json(),
+            state: Some(state),
+        };
+        let waited = self.store.wait_for_instances(timeout).await;
+        interruption.state = None;
+        let error = match waited {
             Ok(instances) => {
                 return Ok(self.out.print(&RolloutOutput::new(&self.path, instances))?);
             }
@@ -131,6 +137,22 @@ impl ConfigChange {
             Err(error) => format!("the rollback has failed: {}", CliError::from(error)),
         };
         Err(anyhow!("{failure}; {result}").into())
+    }
+}
+
+/// Tells a user who interrupts the wait that the change stays.
+struct InterruptionNotice<'a> {
+    is_json: bool,
+    /// The state of the value, until the wait has ended.
+    state: Option<&'a str>,
+}
+
+impl Drop for InterruptionNotice<'_> {
+    fn drop(&mut self) {
+        if let Some(state) = self.state {
+            let notice = format_args!("the value stays {state}; see zk config status");
+            print_notice(self.is_json, notice);
+        }
     }
 }
 
