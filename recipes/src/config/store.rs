@@ -86,8 +86,8 @@ const REVERT_MESSAGE: &str = "reverts the previous publication";
 ///
 /// # Cost
 /// A publication takes three round trips, and up to five more if the new or the old value exceeds
-/// 16 KiB. It reads the old value, and lists the reports and the history, which has at most 100
-/// names. A note takes up to two more, and the end of a rollout one more.
+/// 16 KiB. It lists the history, which has at most 100 names. It also reads the old value, and
+/// lists the reports. A note takes up to two more round trips, and the end of a rollout one more.
 /// [`history`](Self::history) takes two round trips. With Apache's server, `publish_if`, `promote`
 /// and `withdraw` take three more.
 #[derive(Debug)]
