@@ -1,7 +1,7 @@
 //! The parsers of names and of jobs, for tools that show what the recipes have created, such as the
 //! web console. These items can change in any release.
 
-pub use crate::config::local_file::Replacement;
+pub use crate::config::local_file::FileReplacement;
 pub use crate::config::merge::{MergedValue, find_repeated_key, merge_layers, parse_fields};
 pub use crate::config::notes::{StoredNote, read_note};
 pub use crate::config::report::read_config_reports;
@@ -10,7 +10,7 @@ pub use crate::job_queue::actions_by_id::{JobOutcome, JobOutcomes, change_jobs_b
 pub use crate::job_queue::inspection::estimate_job_stats;
 pub use crate::job_queue::record::parse_job_record;
 pub use crate::layout::config::{
-    CONFIG_HISTORY, CONFIG_NOTES, CONFIG_REPORTS, CONFIG_ROSTER, CONFIG_STAGED, Note,
+    CONFIG_HISTORY, CONFIG_NOTES, CONFIG_REPORTS, CONFIG_ROSTER, CONFIG_STAGED, ChangeNote,
     StagedSummary, describe_staged_value, is_config_history, is_config_report,
     is_config_report_node, is_config_revision, is_staged_value, parse_revision_name,
 };

@@ -20,17 +20,19 @@ use crate::config_rollout::{
 use crate::rights::connect_user;
 
 /// An instance whose handler refuses 0, and panics for 100.
-struct Service {
+struct RunningService {
     applied: Arc<AtomicU32>,
     shutdown: CancellationToken,
     task: JoinHandle<Result<()>>,
 }
 
-impl Service {
+impl RunningService {
     fn start(zk: &Client, options: ConfigOptions) -> Self {
         let config = Config::<u32>::with_options(zk, "/c", options);
-        let (applied, shutdown) = (Arc::new(AtomicU32::new(0)), CancellationToken::new());
-        let (current, signal) = (Arc::clone(&applied), shutdown.clone().cancelled_owned());
+        let applied = Arc::new(AtomicU32::new(0));
+        let current = Arc::clone(&applied);
+        let shutdown = CancellationToken::new();
+        let signal = shutdown.clone().cancelled_owned();
         let handler = move |value: Arc<u32>| {
             assert_ne!(*value, 100, "too many");
             if *value == 0 {
@@ -88,7 +90,7 @@ async fn report_as_old_instance(zk: &Client, store: &ConfigStore<u32>) {
 async fn by_default_an_instance_confirms_a_value_after_two_seconds() {
     let (_server, zk) = start_with_client().await;
     let store = ConfigStore::new(&zk, "/c");
-    let _service = Service::named(&zk, "a");
+    let _service = RunningService::named(&zk, "a");
     let started_at = tokio::time::Instant::now();
     store.publish(&1).await.unwrap();
     let instances = or_timeout(store.wait_for_instances(LONG_WAIT)).await;
@@ -103,7 +105,8 @@ async fn an_instance_that_dies_before_its_confirmation_fails_the_wait() {
         let (server, zk, killed) = start_direct_and_proxied().await;
         publish_twice(&zk).await;
         let store = store_with_min_ready(&zk, LONG_WAIT);
-        let _instances = [(&killed.zk, "a"), (&zk, "b")].map(|(zk, name)| Service::named(zk, name));
+        let _instances =
+            [(&killed.zk, "a"), (&zk, "b")].map(|(zk, name)| RunningService::named(zk, name));
         wait_for_reports(&store, 2).await;
         match is_staged {
             true => store.stage(&2, 1.0).await.unwrap(),
@@ -125,7 +128,7 @@ async fn an_instance_that_dies_before_its_confirmation_fails_the_wait() {
 async fn a_late_wait_tells_an_orderly_exit_from_a_loss() {
     let (_server, zk) = start_with_client().await;
     let store = publish_twice(&zk).await;
-    let [leaving, dropped, _running] = ["a", "b", "c"].map(|name| Service::named(&zk, name));
+    let [leaving, dropped, _running] = ["a", "b", "c"].map(|name| RunningService::named(&zk, name));
     wait_for_reports(&store, 3).await;
     store.publish(&2).await.unwrap();
     leaving.stop().await;
@@ -157,7 +160,7 @@ async fn an_instance_that_may_write_only_among_the_reports_leaves_in_order() {
         .await
         .unwrap();
     let store = publish_twice(&zk).await;
-    let [leaving, _running] = ["a", "b"].map(|name| Service::named(&app, name));
+    let [leaving, _running] = ["a", "b"].map(|name| RunningService::named(&app, name));
     wait_for_reports(&store, 2).await;
     store.stage(&2, 1.0).await.unwrap();
     leaving.stop().await;
@@ -178,7 +181,7 @@ async fn the_result_of_the_handler_is_the_report_and_decides_about_the_file() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("c");
     let store = publish_twice(&zk).await;
-    let service = Service::start(&zk, ConfigOptions::default().report_as("a").file(&file));
+    let service = RunningService::start(&zk, ConfigOptions::default().report_as("a").file(&file));
     assert_eq!(wait_for_revisions(&store).await, ["a=1"]);
     for (value, reason) in [(100, "the handler has panicked"), (0, "no threads")] {
         store.publish(&value).await.unwrap();
@@ -204,7 +207,9 @@ async fn a_wait_lasts_while_the_handler_runs_and_a_failed_handler_is_retried() {
     let store = publish_twice(&zk).await;
     let config = Config::<u32>::with_options(&zk, "/c", ConfigOptions::default().report_as("a"));
     let permits = Arc::new(Semaphore::new(0));
-    let (runner, gate, mut calls) = (config.clone(), Arc::clone(&permits), 0);
+    let runner = config.clone();
+    let gate = Arc::clone(&permits);
+    let mut calls = 0;
     let handler = move |_| {
         calls += 1;
         let gate = Arc::clone(&gate);
@@ -319,7 +324,7 @@ async fn a_promotion_is_refused_exactly_if_a_lost_instance_was_a_canary() {
 async fn a_promotion_needs_the_confirmation_of_each_canary_that_has_not_left() {
     let (_server, zk) = start_with_client().await;
     let store = publish_twice(&zk).await;
-    let [canary, other] = ["a", "b"].map(|name| Service::named(&zk, name));
+    let [canary, other] = ["a", "b"].map(|name| RunningService::named(&zk, name));
     wait_for_reports(&store, 2).await;
     store.stage_for_instances(&0, ["a"]).await.unwrap();
     let error = refuse_promotion(&zk).await;

@@ -6,10 +6,10 @@ use serde::Serialize;
 use zk_client::{ErrorKind, Result};
 use zk_proto::path::join;
 use zk_recipes::__private::{
-    CONFIG_HISTORY, CONFIG_NOTES, CONFIG_REPORTS, CONFIG_STAGED, CRON_ELECTION, ListedZnode,
-    LockRecipe, Note, PARTITIONER_LOCKS, PARTITIONER_MEMBERS, POOL_MEMBERS, POOL_TASKS, RecipeKind,
-    StagedSummary, describe_staged_value, is_config_report, is_reserved_name, list_or_empty,
-    parse_revision_name, read_config_reports, read_if_allowed, read_note,
+    CONFIG_HISTORY, CONFIG_NOTES, CONFIG_REPORTS, CONFIG_STAGED, CRON_ELECTION, ChangeNote,
+    ListedZnode, LockRecipe, PARTITIONER_LOCKS, PARTITIONER_MEMBERS, POOL_MEMBERS, POOL_TASKS,
+    RecipeKind, StagedSummary, describe_staged_value, is_config_report, is_reserved_name,
+    list_or_empty, parse_revision_name, read_config_reports, read_if_allowed, read_note,
 };
 use zk_recipes::Layout;
 use zk_recipes::config::InstanceReport;
@@ -138,7 +138,7 @@ pub struct ConfigRevision {
     #[serde(flatten)]
     pub node: RecipeNode,
     /// The author and the message.
-    pub note: Note,
+    pub note: ChangeNote,
 }
 
 /// Returns the recipe at a path, or `None` if its znode is empty or deleted.

@@ -8,7 +8,7 @@ use zk_client::Handle;
 
 use super::ConfigOptions;
 use super::history::RevisionHistory;
-use super::layers::{LayerValue, Layers, ValidatedConfig};
+use super::layers::{ConfigLayers, LayerValue, ValidatedConfig};
 use crate::cache::znode_cache::Snapshot;
 use crate::error::Result;
 use crate::support::attempts::while_connected;
@@ -19,7 +19,7 @@ const STARTING_WARNING: &str = "starting with the last valid configuration; publ
 /// The facts that a search needs.
 pub(super) struct FallbackSearch<'a, T> {
     pub(super) zk: &'a Handle,
-    pub(super) layers: &'a Layers<T>,
+    pub(super) layers: &'a ConfigLayers<T>,
     pub(super) options: &'a ConfigOptions,
     pub(super) snapshot: &'a Snapshot,
     /// The published layers, whose value is invalid.

@@ -10,7 +10,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::sleep;
 use tracing::{Instrument, info_span, warn};
 
-use super::progress::Revisions;
+use super::progress::LayerRevisions;
 use super::updater::ActiveValue;
 use crate::cache::local_copy::LocalCopy;
 use crate::error::Result;
@@ -30,7 +30,7 @@ pub(super) enum HandlerEvent {
     Started(runtime::Handle),
     Applied {
         version: u64,
-        revisions: Revisions,
+        revisions: LayerRevisions,
     },
     Failed(HandlerFailure),
     /// The shutdown has come. The task drops the sender when it has recorded the exit.

@@ -62,13 +62,13 @@ impl<T> ValidatedConfig<T> {
 }
 
 /// The paths of a configuration, and the application's decoder.
-pub(super) struct Layers<T> {
+pub(super) struct ConfigLayers<T> {
     /// The first path, and then the overrides.
     pub(super) paths: Vec<String>,
     decoder: ValueDecoder<T>,
 }
 
-impl<T> Layers<T> {
+impl<T> ConfigLayers<T> {
     pub(super) fn new(path: String, options: &ConfigOptions, decoder: ValueDecoder<T>) -> Self {
         let paths = Vec::from_iter(iter::once(path).chain(options.overrides.clone()));
         Self { paths, decoder }

@@ -23,17 +23,17 @@ pub(super) async fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 /// Replaces the whole file. After a crash, it contains either the old or the new content.
 pub(super) async fn write(path: &Path, data: Bytes) -> io::Result<()> {
     let path = path.to_owned();
-    run_blocking(move || Replacement::prepare(path, &data)?.commit()).await
+    run_blocking(move || FileReplacement::prepare(path, &data)?.commit()).await
 }
 
 /// The next content of a file, in a temporary file beside it. Dropping this deletes that file.
 #[derive(Debug)]
-pub struct Replacement {
+pub struct FileReplacement {
     path: PathBuf,
     temporary: PathBuf,
 }
 
-impl Replacement {
+impl FileReplacement {
     /// Writes the temporary file. It has the extension of the file, and its owner and mode.
     ///
     /// # Errors
@@ -71,7 +71,7 @@ impl Replacement {
     }
 }
 
-impl Drop for Replacement {
+impl Drop for FileReplacement {
     fn drop(&mut self) {
         // After a commit, or after a failure that the caller reports, the file may be missing.
         let _removed = fs::remove_file(&self.temporary);

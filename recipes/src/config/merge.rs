@@ -20,11 +20,11 @@ const DEPTH_MAX: usize = 128;
 pub struct MergedValue<'a> {
     /// The path of the last layer that has this part.
     layer: &'a str,
-    content: Content<'a>,
+    content: MergedContent<'a>,
 }
 
 #[derive(Debug)]
-enum Content<'a> {
+enum MergedContent<'a> {
     /// The fields keep the order in which they have first appeared.
     Object(Vec<(String, MergedValue<'a>)>),
     Leaf(&'a RawValue),
@@ -99,7 +99,7 @@ impl<'a> MergedValue<'a> {
 
     fn add_sources(&self, pointer: String, sources: &mut Vec<(String, &'a str)>) {
         match &self.content {
-            Content::Object(fields) if !fields.is_empty() => {
+            MergedContent::Object(fields) if !fields.is_empty() => {
                 for (key, part) in fields {
                     let key = key.replace('~', "~0").replace('/', "~1");
                     part.add_sources(format!("{pointer}/{key}"), sources);
@@ -111,7 +111,7 @@ impl<'a> MergedValue<'a> {
 
     fn parse(layer: &'a str, json: &'a RawValue, depth: usize) -> Result<Self, String> {
         if !json.get().starts_with('{') {
-            let content = Content::Leaf(json);
+            let content = MergedContent::Leaf(json);
             return Ok(Self { layer, content });
         }
         if depth == DEPTH_MAX {
@@ -125,17 +125,17 @@ impl<'a> MergedValue<'a> {
         for (key, part) in fields {
             parts.push((key, Self::parse(layer, part, depth + 1)?));
         }
-        let content = Content::Object(parts);
+        let content = MergedContent::Object(parts);
         Ok(Self { layer, content })
     }
 
     /// Uses this value as a patch for `target`.
     fn apply_to(self, target: Option<Self>) -> Self {
-        let Content::Object(patches) = self.content else {
+        let MergedContent::Object(patches) = self.content else {
             return self;
         };
         let old_fields = match target.map(|target| target.content) {
-            Some(Content::Object(fields)) => fields,
+            Some(MergedContent::Object(fields)) => fields,
             _ => Vec::new(),
         };
         let mut keys = Vec::from_iter(old_fields.iter().map(|(key, _)| key.clone()));
@@ -152,22 +152,22 @@ impl<'a> MergedValue<'a> {
         let fields = keys.iter().filter_map(|key| parts.remove_entry(key));
         Self {
             layer: self.layer,
-            content: Content::Object(fields.collect()),
+            content: MergedContent::Object(fields.collect()),
         }
     }
 
     fn is_null(&self) -> bool {
-        matches!(self.content, Content::Leaf(json) if json.get() == "null")
+        matches!(self.content, MergedContent::Leaf(json) if json.get() == "null")
     }
 }
 
 impl Serialize for MergedValue<'_> {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         match &self.content {
-            Content::Object(fields) => {
+            MergedContent::Object(fields) => {
                 out.collect_map(fields.iter().map(|(key, part)| (key, part)))
             }
-            Content::Leaf(json) => json.serialize(out),
+            MergedContent::Leaf(json) => json.serialize(out),
         }
     }
 }

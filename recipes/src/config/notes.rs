@@ -10,13 +10,13 @@ use zk_client::{Children, ErrorKind, Handle, Txn, Zxid};
 use super::history::{parse_numbers, revision_name};
 use crate::error::{Error, Result};
 use crate::layout::child_path;
-use crate::layout::config::{CONFIG_NOTES, Note};
+use crate::layout::config::{CONFIG_NOTES, ChangeNote};
 use crate::support::arguments::invalid_argument;
 
 /// The longest message, and the longest name of an author.
 const TEXT_BYTES_MAX: usize = 1_000;
 
-pub(super) fn check_note(note: &Note) -> Result<()> {
+pub(super) fn check_note(note: &ChangeNote) -> Result<()> {
     for (name, text) in [("message", &note.message), ("author", &note.author)] {
         let bytes = text.as_ref().map_or(0, String::len);
         if bytes > TEXT_BYTES_MAX {
@@ -30,7 +30,7 @@ pub(super) fn check_note(note: &Note) -> Result<()> {
 /// The note that has the number of a revision.
 #[derive(Debug, Default)]
 pub struct StoredNote {
-    note: Note,
+    note: ChangeNote,
     czxid: Zxid,
 }
 
@@ -38,10 +38,10 @@ impl StoredNote {
     /// Returns the note for the revision with this czxid. An older note is left from a deleted
     /// history, and does not count.
     #[must_use]
-    pub fn of_revision(self, czxid: Zxid) -> Note {
+    pub fn of_revision(self, czxid: Zxid) -> ChangeNote {
         match self.czxid >= czxid {
             true => self.note,
-            false => Note::default(),
+            false => ChangeNote::default(),
         }
     }
 }
@@ -55,7 +55,7 @@ pub async fn read_note(zk: &Handle, path: &str, number: i32) -> zk_client::Resul
         return Ok(StoredNote::default());
     };
     Ok(StoredNote {
-        note: Note::from_node(&node.data, &node.stat).unwrap_or_default(),
+        note: ChangeNote::from_node(&node.data, &node.stat).unwrap_or_default(),
         czxid: node.stat.czxid,
     })
 }
@@ -67,7 +67,7 @@ pub(super) fn list_notes(zk: &Handle, path: &str) -> Pending<Option<Children>> {
 /// The note of a revision that a transaction creates.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct NewNote<'a> {
-    pub(super) note: &'a Note,
+    pub(super) note: &'a ChangeNote,
     pub(super) number: i32,
     /// The numbers of the earlier revisions that stay.
     pub(super) kept: &'a [i32],
@@ -94,7 +94,7 @@ impl NewNote<'_> {
         let paths = Vec::from_iter(expired.iter().map(|number| note_path(path, *number)));
         for (expired_path, reply) in paths.iter().zip(zk.get_all(&paths).await) {
             let is_note = match reply {
-                Ok((node, _)) => Note::from_node(&node.data, &node.stat).is_some(),
+                Ok((node, _)) => ChangeNote::from_node(&node.data, &node.stat).is_some(),
                 // A publisher that cannot copy the ACL makes its notes private.
                 Err(error) if error.kind() == ErrorKind::NoAuth => true,
                 Err(error) if error.kind() == ErrorKind::NoNode => continue,

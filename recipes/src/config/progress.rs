@@ -19,11 +19,11 @@ use crate::cache::znode_cache::Snapshot;
 use crate::support::clock::now;
 
 /// The revision of each layer that has a value. It is empty if there is no value at all.
-pub(super) type Revisions = Vec<Option<ActiveRevision>>;
+pub(super) type LayerRevisions = Vec<Option<ActiveRevision>>;
 
 /// How far the application has come with the values.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub(super) struct ApplicationProgress {
     zk: Handle,
     /// The runtime of the handler, while there is one.
     handler_runtime: Option<runtime::Handle>,
@@ -41,7 +41,7 @@ pub(super) struct Progress {
 struct AppliedValue {
     /// The version of the value for the readers.
     version: u64,
-    revisions: Revisions,
+    revisions: LayerRevisions,
     since: Instant,
     /// The longest time that a timer has confirmed.
     survived: Duration,
@@ -54,7 +54,7 @@ struct SurvivalTimer {
     task: AbortOnDropHandle<()>,
 }
 
-impl Progress {
+impl ApplicationProgress {
     pub(super) fn new(zk: &Handle, spec: Option<ReporterSpec>) -> Self {
         Self {
             zk: zk.clone(),
@@ -107,7 +107,7 @@ impl Progress {
 
     /// Reports the readers' value once the application has handled it. Returns whether the
     /// application works with that value.
-    pub(super) fn record(&mut self, version: u64, revisions: &Revisions) -> bool {
+    pub(super) fn record(&mut self, version: u64, revisions: &LayerRevisions) -> bool {
         let failure = self.failure.as_ref().filter(|one| one.version == version);
         let failure = failure.map(|failure| failure.reason.clone());
         let has_handler = self.handler_runtime.is_some();
@@ -160,7 +160,7 @@ impl Progress {
         self.reporter.is_some()
     }
 
-    fn apply(&mut self, version: u64, revisions: Revisions) {
+    fn apply(&mut self, version: u64, revisions: LayerRevisions) {
         self.failure = None;
         self.applied = Some(AppliedValue {
             version,
@@ -172,7 +172,7 @@ impl Progress {
     }
 
     /// `failure` is the reason why the application does not use the value with these revisions.
-    fn report(&mut self, revisions: &Revisions, failure: Option<&str>) {
+    fn report(&mut self, revisions: &LayerRevisions, failure: Option<&str>) {
         let Some(reporter) = &mut self.reporter else {
             return;
         };
@@ -182,7 +182,7 @@ impl Progress {
         }
         let applied = self.applied.as_ref();
         for (index, mut outcome) in self.outcomes.iter().cloned().enumerate() {
-            let of_layer = |revisions: &Revisions| *revisions.get(index)?;
+            let of_layer = |revisions: &LayerRevisions| *revisions.get(index)?;
             if let Some(reason) = failure {
                 let is_staged = of_layer(revisions).is_some_and(|revision| revision.is_staged);
                 let reason = reason.to_owned();

@@ -23,7 +23,8 @@ use super::report::{list_reports, select_report_names};
 use super::{ConfigStore, RevisionId};
 use crate::error::{Error, Result, is_applied};
 use crate::layout::config::{
-    ConfigPart, GapRecord, MIN_READY_DEFAULT, Note, Roster, StagedValue, is_staged_value,
+    ChangeNote, ConfigPart, GapRecord, InstanceRoster, MIN_READY_DEFAULT, StagedValue,
+    is_staged_value,
 };
 use crate::support::arguments::check_path;
 use crate::support::early_read::EarlyRead;
@@ -84,10 +85,10 @@ pub(super) struct RolloutNodes {
 }
 
 /// A value that a store wants to publish.
-pub(super) struct Publication<'a> {
+pub(super) struct PendingPublication<'a> {
     /// Only a revert can publish empty data.
     pub(super) data: &'a [u8],
-    pub(super) note: Note,
+    pub(super) note: ChangeNote,
     /// The rollout that the publication ends.
     pub(super) rollout: Option<RolloutNodes>,
     pub(super) fallback: CzxidFallback,
@@ -175,7 +176,7 @@ impl<T, C> ConfigStore<T, C> {
     /// Returns `false` if the caller must try again.
     pub(super) async fn try_publish(
         &self,
-        publication: Publication<'_>,
+        publication: PendingPublication<'_>,
         nodes: &ConfigNodes,
     ) -> Result<bool> {
         let Some(old) = &nodes.value else {
@@ -185,7 +186,7 @@ impl<T, C> ConfigStore<T, C> {
         if old.stat.ephemeral_owner != 0 {
             return Err(self.foreign_value_error());
         }
-        let Publication { data, note, .. } = &publication;
+        let PendingPublication { data, note, .. } = &publication;
         let write = self.begin_txn(data, &old.stat, publication.rollout, publication.fallback);
         let with_revision = match data {
             [] => write.try_commit().await,
@@ -224,7 +225,7 @@ impl<T, C> ConfigStore<T, C> {
     pub(super) async fn try_stage(
         &self,
         data: &Bytes,
-        roster: &Roster,
+        roster: &InstanceRoster,
         nodes: &ConfigNodes,
     ) -> Result<bool> {
         if nodes.staged.is_some() && nodes.staged_value().is_none() {
@@ -296,13 +297,13 @@ impl<T, C> ConfigStore<T, C> {
 
     /// Returns the Stat of the roster that `new` replaces. A foreign znode is in the way only if
     /// there are instances to record.
-    async fn read_replaced_roster(&self, new: &Roster) -> Result<Option<Stat>> {
+    async fn read_replaced_roster(&self, new: &InstanceRoster) -> Result<Option<Stat>> {
         let old = match self.zk.get(self.roster_path()).optional().await {
             Err(error) if error.kind() == ErrorKind::NoAuth && new.is_empty() => None,
             old => old?,
         };
         match old {
-            Some(node) if Roster::from_node(&node.data, &node.stat).is_some() => {
+            Some(node) if InstanceRoster::from_node(&node.data, &node.stat).is_some() => {
                 Ok(Some(node.stat))
             }
             Some(_) if !new.is_empty() => Err(Error::ForeignZnode {
@@ -314,7 +315,7 @@ impl<T, C> ConfigStore<T, C> {
     }
 
     /// Overwrites the `old` roster, or creates one if there are instances.
-    fn add_roster(&self, txn: Txn, roster: &Roster, old: Option<Stat>) -> Txn {
+    fn add_roster(&self, txn: Txn, roster: &InstanceRoster, old: Option<Stat>) -> Txn {
         let path = self.roster_path();
         match old {
             Some(old) => txn.op(self.zk.set(path, roster.encode()).version(old.version)),
@@ -408,7 +409,7 @@ impl<T, C> ConfigStore<T, C> {
     async fn try_commit_with_revision(
         &self,
         mut write: ConfigTxn,
-        publication: &Publication<'_>,
+        publication: &PendingPublication<'_>,
         value: &Stat,
         nodes: &ConfigNodes,
     ) -> Result<bool> {
@@ -511,7 +512,7 @@ impl<T, C> ConfigStore<T, C> {
 }
 
 /// Whether the instances wait long enough without this note.
-fn is_dispensable(note: &Note) -> bool {
+fn is_dispensable(note: &ChangeNote) -> bool {
     note.min_ready() <= MIN_READY_DEFAULT
 }
 

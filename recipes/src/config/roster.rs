@@ -8,14 +8,14 @@ use super::ConfigStore;
 use super::publication::ConfigNodes;
 use super::report::{Report, Reports};
 use crate::error::Result;
-use crate::layout::config::{FormerRejection, Roster, StagedValue, parse_report_name};
+use crate::layout::config::{FormerRejection, InstanceRoster, StagedValue, parse_report_name};
 
 impl<T, C> ConfigStore<T, C> {
     /// Reads the roster of the staged value with this Stat. It is empty if there is none.
-    pub(super) async fn read_roster(&self, staged: &Stat) -> Result<Roster> {
+    pub(super) async fn read_roster(&self, staged: &Stat) -> Result<InstanceRoster> {
         let node = self.zk.get(self.roster_path()).optional().await?;
         let node = node.filter(|node| node.stat.mzxid == staged.mzxid);
-        let roster = node.and_then(|node| Roster::from_node(&node.data, &node.stat));
+        let roster = node.and_then(|node| InstanceRoster::from_node(&node.data, &node.stat));
         Ok(roster.unwrap_or_default())
     }
 
@@ -26,11 +26,11 @@ impl<T, C> ConfigStore<T, C> {
         new: &StagedValue,
         reports: &Reports,
         nodes: &ConfigNodes,
-    ) -> Result<Roster> {
+    ) -> Result<InstanceRoster> {
         let to_entry = |(name, report): (&String, &Report)| (name.clone(), report.record.id_hash);
-        let mut roster = Roster {
+        let mut roster = InstanceRoster {
             reports: reports.iter().map(to_entry).collect(),
-            ..Roster::default()
+            ..InstanceRoster::default()
         };
         let Some((old, stat)) = nodes
             .decode_staged()
@@ -57,7 +57,7 @@ impl<T, C> ConfigStore<T, C> {
 
 /// The reports of those instances in the roster that may have got the staged value.
 pub(super) fn find_canaries(
-    roster: &Roster,
+    roster: &InstanceRoster,
     staged: &StagedValue,
     stat: &Stat,
 ) -> BTreeSet<String> {

@@ -24,21 +24,21 @@ const VERSION: &[u8] = b"2 ";
 #[derive(Debug)]
 pub(super) struct SavedValue {
     pub(super) file: PathBuf,
-    origin: Origin,
+    origin: FileOrigin,
     /// The layers that this client has last written to the file.
     written: Option<Vec<Bytes>>,
 }
 
 /// The place from which a client reads its configuration.
 #[derive(Debug)]
-struct Origin {
+struct FileOrigin {
     servers: Vec<String>,
     /// The paths of the layers, with the chroot.
     paths: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
-struct Header {
+struct FileHeader {
     servers: Vec<String>,
     layers: Vec<LayerHeader>,
 }
@@ -51,7 +51,7 @@ struct LayerHeader {
 
 impl SavedValue {
     pub(super) fn new(zk: &Handle, paths: &[String], file: PathBuf) -> Self {
-        let origin = Origin {
+        let origin = FileOrigin {
             servers: zk.configured_servers().to_vec(),
             paths: Vec::from_iter(paths.iter().map(|path| zk.absolute_path(path))),
         };
@@ -122,13 +122,13 @@ impl SavedValue {
     }
 }
 
-impl Origin {
+impl FileOrigin {
     fn encode(&self, layers: &[Bytes]) -> Bytes {
         let describe = |(path, data): (&String, &Bytes)| LayerHeader {
             path: path.clone(),
             bytes: data.len(),
         };
-        let header = Header {
+        let header = FileHeader {
             servers: self.servers.clone(),
             layers: self.paths.iter().zip(layers).map(describe).collect(),
         };
@@ -152,7 +152,7 @@ impl Origin {
         let rest = rest.strip_prefix(VERSION).ok_or(CORRUPT)?;
         let header_end = rest.iter().position(|byte| *byte == b'\n');
         let (header, mut rest) = rest.split_at(header_end.ok_or(CORRUPT)?);
-        let header = serde_json::from_slice::<Header>(header).map_err(|_| CORRUPT)?;
+        let header = serde_json::from_slice::<FileHeader>(header).map_err(|_| CORRUPT)?;
         self.check_same(&header)?;
 
         let mut layers = Vec::new();
@@ -169,7 +169,7 @@ impl Origin {
     }
 
     /// A server belongs to one ensemble, so one common server shows that the ensemble is the same.
-    fn check_same(&self, header: &Header) -> Result<(), String> {
+    fn check_same(&self, header: &FileHeader) -> Result<(), String> {
         let paths = Vec::from_iter(header.layers.iter().map(|layer| layer.path.clone()));
         let mut servers = header.servers.iter();
         if paths == self.paths && servers.any(|server| self.servers.contains(server)) {
@@ -186,8 +186,8 @@ impl Origin {
 mod tests {
     use super::*;
 
-    fn origin(servers: &[&str], paths: &[&str]) -> Origin {
-        Origin {
+    fn origin(servers: &[&str], paths: &[&str]) -> FileOrigin {
+        FileOrigin {
             servers: Vec::from_iter(servers.iter().map(ToString::to_string)),
             paths: Vec::from_iter(paths.iter().map(ToString::to_string)),
         }

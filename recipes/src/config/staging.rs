@@ -9,11 +9,11 @@ use zk_client::__private::CzxidFallback;
 use zk_client::{Codec, Decoder};
 
 use super::own_write::{OwnWrite, WriteKind};
-use super::publication::{ConfigNodes, Publication};
+use super::publication::{ConfigNodes, PendingPublication};
 use super::report::{Report, Reports, read_named_reports};
 use super::{ConfigStore, RolloutError};
 use crate::error::{Error, Result};
-use crate::layout::config::{Note, StagedValue};
+use crate::layout::config::{ChangeNote, StagedValue};
 use crate::support::arguments::{check_path, check_share, invalid_argument};
 use crate::support::clock::from_unix_ms;
 use crate::support::environment::rng;
@@ -255,9 +255,9 @@ impl<T, C> ConfigStore<T, C> {
                 continue;
             }
 
-            let publication = Publication {
+            let publication = PendingPublication {
                 data: &staged.data,
-                note: Note {
+                note: ChangeNote {
                     message: self.note.message.clone().or(staged.note.message),
                     ..self.note.clone()
                 },

@@ -15,13 +15,13 @@ use zk_proto::inheritance::AclRole;
 use super::history::{RevisionHistory, parse_numbers};
 use super::notes::{list_notes, read_note};
 use super::own_write::OwnWrite;
-use super::publication::{ConfigNodes, Publication};
+use super::publication::{ConfigNodes, PendingPublication};
 use super::store_options::ValueCheck;
 use super::wait::FIRST_REPORTS_DELAY;
 use super::{ConfigStoreOptions, RevisionId, RolloutError};
 use crate::error::{Error, Result};
 use crate::layout::child_path;
-use crate::layout::config::{CONFIG_ROSTER, CONFIG_STAGED, Note};
+use crate::layout::config::{CONFIG_ROSTER, CONFIG_STAGED, ChangeNote};
 use crate::support::arguments::{check_path, invalid_argument};
 use crate::support::attempts::RetryExt;
 use crate::support::clock::from_unix_ms;
@@ -96,7 +96,7 @@ pub struct ConfigStore<T, C = Json> {
     pub(super) path: String,
     pub(super) codec: C,
     check: Option<ValueCheck<T>>,
-    pub(super) note: Note,
+    pub(super) note: ChangeNote,
     last_write: Mutex<Option<OwnWrite>>,
 }
 
@@ -238,7 +238,7 @@ impl<T, C> ConfigStore<T, C> {
                 None => self.codec.encode(value)?,
             };
             self.check_data(&data)?;
-            let publication = Publication {
+            let publication = PendingPublication {
                 data: &data,
                 note: self.note.clone(),
                 rollout,
@@ -358,9 +358,9 @@ impl<T, C> ConfigStore<T, C> {
     }
 
     async fn try_restore(&self, data: &[u8], nodes: &ConfigNodes) -> Result<bool> {
-        let publication = Publication {
+        let publication = PendingPublication {
             data,
-            note: Note {
+            note: ChangeNote {
                 author: self.note.author.clone(),
                 message: Some(REVERT_MESSAGE.to_owned()),
                 min_ready_ms: None,
@@ -454,7 +454,7 @@ impl<T, C> ConfigStore<T, C> {
         let _turn = self.zk.wait_for_write_turn(&self.path).await;
         loop {
             let nodes = self.read_for_write().await?;
-            let publication = Publication {
+            let publication = PendingPublication {
                 data,
                 note: self.note.clone(),
                 rollout: self.find_rollout(&nodes).await?,

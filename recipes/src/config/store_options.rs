@@ -8,7 +8,7 @@ use std::time::Duration;
 use zk_client::{CodecError, Json};
 
 use crate::error::BoxError;
-use crate::layout::config::Note;
+use crate::layout::config::ChangeNote;
 
 /// Options of a [`ConfigStore`](crate::ConfigStore) for values of type `T`.
 #[derive(Debug)]
@@ -16,7 +16,7 @@ use crate::layout::config::Note;
 pub struct ConfigStoreOptions<T, C = Json> {
     pub(super) codec: C,
     pub(super) check: Option<ValueCheck<T>>,
-    pub(super) note: Note,
+    pub(super) note: ChangeNote,
 }
 
 impl<T> Default for ConfigStoreOptions<T> {
@@ -24,7 +24,7 @@ impl<T> Default for ConfigStoreOptions<T> {
         Self {
             codec: Json,
             check: None,
-            note: Note::default(),
+            note: ChangeNote::default(),
         }
     }
 }

@@ -15,7 +15,7 @@ use tracing::warn;
 use zk_client::{AsHandle, Decoder};
 
 use super::handler::HandlerRunner;
-use super::layers::Layers;
+use super::layers::ConfigLayers;
 use super::updater::{ActiveValue, ConfigUpdater};
 use super::{ActiveRevision, ConfigOptions};
 use crate::cache::local_copy::{CopyState, LocalCopy};
@@ -174,7 +174,7 @@ impl<T: Send + Sync + 'static> Config<T> {
         let (sender, events) = mpsc::unbounded_channel();
         let runner = HandlerRunner::new(path.clone(), options.shutdown_grace, sender);
         let needs_no_value = CancellationToken::new();
-        let layers = Layers::new(path.clone(), &options, Box::new(decoder));
+        let layers = ConfigLayers::new(path.clone(), &options, Box::new(decoder));
         let copy = LocalCopy::spawn(zk, |states| {
             let warning =
                 warn_if_no_value_arrives(path, states.subscribe(), needs_no_value.clone());

@@ -24,7 +24,7 @@ const ADMISSIONS_MAX: u32 = 3;
 
 /// The write whose reports count.
 #[derive(Debug)]
-pub(super) struct Target {
+pub(super) struct WaitTarget {
     pub(super) id: RevisionId,
     /// The staged value and the czxid of its znode, if the write has staged one.
     pub(super) staged: Option<(StagedValue, Zxid)>,
@@ -34,7 +34,7 @@ pub(super) struct Target {
     pub(super) counts_only_canaries: bool,
 }
 
-impl Target {
+impl WaitTarget {
     /// Whether the instance with this report and this id counts.
     fn counts(&self, node_name: &str, id: Option<StableHasher>) -> bool {
         match &self.staged {
@@ -59,8 +59,8 @@ impl Target {
 
 /// The state of one wait. Its sets have the names of the reports' znodes.
 #[derive(Debug)]
-pub(super) struct Tally {
-    pub(super) target: Target,
+pub(super) struct ReportTally {
+    pub(super) target: WaitTarget,
     reports: Reports,
     /// The instances that count from the start.
     roster: BTreeSet<String>,
@@ -73,9 +73,9 @@ pub(super) struct Tally {
     admissions: u32,
 }
 
-impl Tally {
+impl ReportTally {
     /// `roster` has the instances that count from the start.
-    pub(super) fn new(target: Target, roster: impl IntoIterator<Item = String>) -> Self {
+    pub(super) fn new(target: WaitTarget, roster: impl IntoIterator<Item = String>) -> Self {
         let required = BTreeSet::from_iter(roster);
         Self {
             target,

@@ -19,8 +19,8 @@ use zk_client::Handle;
 use super::fallback::FallbackSearch;
 use super::handler::HandlerEvent;
 use super::layer_reader::LayerReader;
-use super::layers::{LayerValue, Layers, ValidatedConfig};
-use super::progress::{Progress, Revisions};
+use super::layers::{ConfigLayers, LayerValue, ValidatedConfig};
+use super::progress::{ApplicationProgress, LayerRevisions};
 use super::report::Rejection;
 use super::reporter::{LayerOutcome, ReporterSpec};
 use super::saved_value::SavedValue;
@@ -35,7 +35,7 @@ use crate::support::hash::StableHasher;
 /// The value that the readers have.
 pub(super) struct ActiveValue<T> {
     pub(super) value: Arc<T>,
-    pub(super) revisions: Revisions,
+    pub(super) revisions: LayerRevisions,
 }
 
 impl<T> Clone for ActiveValue<T> {
@@ -50,7 +50,7 @@ impl<T> Clone for ActiveValue<T> {
 /// The state of the task.
 pub(super) struct ConfigUpdater<T> {
     zk: Handle,
-    layers: Layers<T>,
+    layers: ConfigLayers<T>,
     readers: Vec<LayerReader>,
     options: ConfigOptions,
     states: watch::Sender<CopyState<Option<ActiveValue<T>>>>,
@@ -69,7 +69,7 @@ pub(super) struct ConfigUpdater<T> {
     file: Option<SavedValue>,
     /// The published layers that the file gets once the application has accepted them.
     unsaved: Option<Vec<Bytes>>,
-    progress: Progress,
+    progress: ApplicationProgress,
 }
 
 impl<T> Drop for ConfigUpdater<T> {
@@ -81,7 +81,7 @@ impl<T> Drop for ConfigUpdater<T> {
 impl<T> ConfigUpdater<T> {
     pub(super) fn new(
         zk: &Handle,
-        layers: Layers<T>,
+        layers: ConfigLayers<T>,
         options: ConfigOptions,
         states: watch::Sender<CopyState<Option<ActiveValue<T>>>>,
     ) -> Self {
@@ -106,7 +106,7 @@ impl<T> ConfigUpdater<T> {
             published: None,
             staged: None,
             unsaved: None,
-            progress: Progress::new(zk, spec),
+            progress: ApplicationProgress::new(zk, spec),
         }
     }
 
@@ -433,7 +433,7 @@ impl<T> ConfigUpdater<T> {
 
 async fn read_saved_value<T>(
     file: Option<&SavedValue>,
-    layers: &Layers<T>,
+    layers: &ConfigLayers<T>,
 ) -> Option<ValidatedConfig<T>> {
     let file = file?;
     let saved = file.read().await?.into_iter().map(LayerValue::unnumbered);

@@ -1,4 +1,5 @@
-//! Follows the [reports](super::report) of the instances for a publisher. A [`Tally`] judges them.
+//! Follows the [reports](super::report) of the instances for a publisher. A [`ReportTally`]
+//! judges them.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use super::report::{
 };
 use super::reporter::exit_log_of;
 use super::roster::find_canaries;
-use super::tally::{Tally, Target};
+use super::tally::{ReportTally, WaitTarget};
 use super::{CACHE_SCOPE, ConfigStore, InstanceReport, RevisionId, RolloutError};
 use crate::cache::Change;
 use crate::cache::znode_cache::{CacheOptions, CacheScope, Snapshot, ZnodeCache};
@@ -108,14 +109,14 @@ impl<T, C> ConfigStore<T, C> {
             return Err(RolloutError::Rejected { instance, reason }.into());
         }
         let min_ready = staged.note.min_ready();
-        let target = Target {
+        let target = WaitTarget {
             id,
             staged: Some((staged, stat.czxid)),
             min_ready,
             counts_only_canaries: true,
         };
         let deadline = now() + CANARY_TIMEOUT + min_ready;
-        let tally = Tally::new(target, canaries);
+        let tally = ReportTally::new(target, canaries);
         match self.finish_wait(tally, now(), deadline).await {
             Err(Error::Rollout(RolloutError::NoReports)) if !had_reports => Ok(()),
             waited => waited.map(drop),
@@ -123,7 +124,7 @@ impl<T, C> ConfigStore<T, C> {
     }
 
     /// Returns the tally for the newest write, and the time before which the wait cannot succeed.
-    async fn begin_wait(&self, own_write: Option<&OwnWrite>) -> Result<(Tally, Instant)> {
+    async fn begin_wait(&self, own_write: Option<&OwnWrite>) -> Result<(ReportTally, Instant)> {
         let nodes = self.read_for_write().await?;
         let staged = nodes.decode_staged();
         if own_write.is_some_and(|write| !write.is_newest(&nodes)) {
@@ -142,7 +143,7 @@ impl<T, C> ConfigStore<T, C> {
         let path_age_ms = ages.map_or(0, |(newest, value)| newest.mtime.abs_diff(value.ctime));
         let delay = FIRST_REPORTS_DELAY.saturating_sub(Duration::from_millis(path_age_ms));
 
-        let target = Target {
+        let target = WaitTarget {
             id: nodes.revision_id(),
             staged: staged.map(|(value, stat)| (value, stat.czxid)),
             min_ready,
@@ -150,14 +151,14 @@ impl<T, C> ConfigStore<T, C> {
         };
         let roster = own_write.map(|write| write.roster.clone());
         Ok((
-            Tally::new(target, roster.unwrap_or_default()),
+            ReportTally::new(target, roster.unwrap_or_default()),
             now() + delay,
         ))
     }
 
     async fn finish_wait(
         &self,
-        mut tally: Tally,
+        mut tally: ReportTally,
         earliest_end: Instant,
         deadline: Instant,
     ) -> Result<Vec<InstanceReport>> {
@@ -187,7 +188,7 @@ impl<T, C> ConfigStore<T, C> {
 
     async fn follow_reports(
         &self,
-        tally: &mut Tally,
+        tally: &mut ReportTally,
         earliest_end: Instant,
     ) -> Result<Vec<InstanceReport>> {
         let directory = child_path(&self.path, CONFIG_REPORTS);
@@ -224,7 +225,7 @@ impl<T, C> ConfigStore<T, C> {
 
     /// Fails if an instance rejects the value or is lost. A report that the cache lacks may also be
     /// unreadable, very new or foreign, so this reads it.
-    async fn check_failures(&self, tally: &mut Tally) -> Result<()> {
+    async fn check_failures(&self, tally: &mut ReportTally) -> Result<()> {
         tally.check_rejections()?;
         let mut missing = tally.find_missing();
         let present = read_report_nodes(&self.zk, &self.path, &missing).await?;
@@ -275,7 +276,7 @@ impl<T, C> ConfigStore<T, C> {
     }
 }
 
-fn apply_change(tally: &mut Tally, change: &Change) {
+fn apply_change(tally: &mut ReportTally, change: &Change) {
     match change {
         Change::Created(node) | Change::Changed { new: node, .. } => {
             match Report::parse(node.name(), node.data(), node.stat()) {

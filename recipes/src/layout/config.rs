@@ -78,7 +78,7 @@ pub fn describe_staged_value(data: &[u8], stat: &Stat) -> Option<StagedSummary> 
 pub struct StagedSummary {
     share: f64,
     canaries: Vec<String>,
-    note: Note,
+    note: ChangeNote,
 }
 
 /// Whether the znode `<path>/history`, whose children have these names, is a history. Once it has
@@ -158,9 +158,9 @@ impl ConfigPart {
     pub(crate) fn is_stored_in(self, data: &[u8], stat: &Stat) -> bool {
         match self {
             Self::Staged => is_staged_value(data, stat),
-            Self::Roster => Roster::from_node(data, stat).is_some(),
+            Self::Roster => InstanceRoster::from_node(data, stat).is_some(),
             Self::Notes => data.is_empty() && stat.num_children > 0,
-            Self::Note => Note::from_node(data, stat).is_some(),
+            Self::Note => ChangeNote::from_node(data, stat).is_some(),
             Self::History => decode_object::<GapRecord>(data).is_ok(),
             Self::Revision => is_persistent_leaf(stat),
         }
@@ -175,7 +175,7 @@ pub(crate) struct StagedValue {
     pub(crate) share: f64,
     /// The instances that report under these names use the value.
     pub(crate) canaries: Vec<String>,
-    pub(crate) note: Note,
+    pub(crate) note: ChangeNote,
     pub(crate) data: Bytes,
 }
 
@@ -251,8 +251,8 @@ struct StagedRecord<'a> {
     base64: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     canaries: Vec<String>,
-    #[serde(default, skip_serializing_if = "Note::is_empty")]
-    note: Note,
+    #[serde(default, skip_serializing_if = "ChangeNote::is_empty")]
+    note: ChangeNote,
 }
 
 /// `null` is a value too.
@@ -262,7 +262,7 @@ fn read_any_json<'de, D: Deserializer<'de>>(json: D) -> Result<Option<&'de RawVa
 
 /// The facts that a publisher stores with a revision or a staged value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Note {
+pub struct ChangeNote {
     /// The publisher, as it names itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub author: Option<String>,
@@ -273,7 +273,7 @@ pub struct Note {
     pub(crate) min_ready_ms: Option<u64>,
 }
 
-impl Note {
+impl ChangeNote {
     /// Returns `None` if the znode is no note.
     pub(crate) fn from_node(data: &[u8], stat: &Stat) -> Option<Self> {
         let note = decode_object::<Self>(data).ok();
@@ -298,7 +298,7 @@ impl Note {
 /// The content of `<path>/staged-instances`. It belongs to the staged value with the same mzxid.
 /// It is a znode of its own, because each instance reads the staged value.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Roster {
+pub(crate) struct InstanceRoster {
     /// The hashed id of each instance by the name of its report, if the report has shown it.
     pub(crate) reports: BTreeMap<String, Option<StableHasher>>,
     /// The reports of the instances that earlier calls have staged the same value for.
@@ -316,7 +316,7 @@ pub(crate) struct FormerRejection {
     pub(crate) reason: String,
 }
 
-impl Roster {
+impl InstanceRoster {
     /// Returns `None` if the znode is no roster.
     pub(crate) fn from_node(data: &[u8], stat: &Stat) -> Option<Self> {
         decode_object(data)

@@ -3,8 +3,8 @@
 /// Declares a type with a default and a setter for each option. In
 /// `count(u32): Option<u32> = None`, the setter takes a `u32`. `as "humantime_serde"` names the
 /// serde module that reads and writes the option in a configuration file. A setter that takes
-/// `impl Into<T>` for an `Option<T>` needs `in Some`, and `in function` converts with that function.
-/// `with serde(skip)` adds that attribute to the field.
+/// `impl Into<T>` for an `Option<T>` needs `in Some`, and `in function` converts with that
+/// function. `with serde(skip)` adds that attribute to the field.
 ///
 /// A visibility before the name applies to the fields.
 ///

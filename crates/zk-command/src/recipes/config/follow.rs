@@ -19,7 +19,7 @@ use tokio::process::Command;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use zk_client::Raw;
-use zk_recipes::__private::Replacement;
+use zk_recipes::__private::FileReplacement;
 use zk_recipes::config::ConfigOptions;
 use zk_recipes::{Config, JobError};
 
@@ -140,13 +140,13 @@ impl FileFollower {
         }
     }
 
-    async fn prepare(&self, data: Bytes) -> anyhow::Result<Replacement> {
+    async fn prepare(&self, data: Bytes) -> anyhow::Result<FileReplacement> {
         let output = self.args.output.clone();
-        let prepared = tokio::task::spawn_blocking(move || Replacement::prepare(output, &data));
+        let prepared = tokio::task::spawn_blocking(move || FileReplacement::prepare(output, &data));
         prepared.await?.with_context(|| self.describe_write_error())
     }
 
-    fn commit(&self, replacement: Replacement) -> anyhow::Result<()> {
+    fn commit(&self, replacement: FileReplacement) -> anyhow::Result<()> {
         let committed = replacement.commit();
         committed.with_context(|| self.describe_write_error())
     }

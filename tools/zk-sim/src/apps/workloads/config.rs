@@ -88,7 +88,7 @@ async fn write_and_wait(task: &mut AppTask, store: &ConfigStore<u64>, value: u64
 }
 
 async fn follow_config(mut task: AppTask, min_ready: Duration) {
-    let instance = Instance {
+    let instance = ConfigInstance {
         name: task.draw_unique_number(),
         min_ready,
         task: task.fork(),
@@ -126,7 +126,7 @@ async fn follow_config(mut task: AppTask, min_ready: Duration) {
 }
 
 /// Applies the values slowly, fails for some, and sometimes shuts down.
-async fn run_handler(mut task: AppTask, config: Config<u64>, instance: Instance) {
+async fn run_handler(mut task: AppTask, config: Config<u64>, instance: ConfigInstance) {
     let is_delicate = task.random.chance(500);
     let mishap = task.fork().wait_for_mishap(20);
     let shutdown = async {
@@ -153,15 +153,16 @@ async fn run_handler(mut task: AppTask, config: Config<u64>, instance: Instance)
 
 /// One incarnation of an application that follows the configuration.
 #[derive(Clone)]
-struct Instance {
+struct ConfigInstance {
     name: u64,
     min_ready: Duration,
     task: AppTask,
 }
 
-impl Instance {
+impl ConfigInstance {
     fn on_applied(&self, value: u64) {
-        let (instance, task) = (self.name, self.task.clone());
+        let instance = self.name;
+        let task = self.task.clone();
         let report_survival = move || report(&task, ValueReport::Survived { instance, value });
         let delay = self.min_ready / 2;
         if delay.is_zero() {
