@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use futures::future::{join_all, try_join_all};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::advance;
+use tokio::time::{Instant, advance};
 use zk_client::Client;
 use zk_recipes::{DelayQueue, Job, JobQueue, Queue};
 use zk_testkit::{ErrorCode, OpCode};
@@ -98,6 +98,8 @@ async fn measure_bytes(consumers: usize, backlog: usize, way: ConsumeWay) -> Con
     let producer = ProxiedClient::connect(&server).await;
     let delayed = DelayQueue::new(&producer.zk, "/q");
     let tomorrow = SystemTime::now() + Duration::from_secs(86_400);
+    // A consumer counts on from the server's clock with the frozen one, so it is behind real time.
+    let yesterday = SystemTime::now() - Duration::from_secs(86_400);
     let jobs = JobQueue::new(&producer.zk, JOBS_PATH);
     if way == ConsumeWay::Jobs {
         let puts = (0..backlog).map(|_| jobs.put_at(tomorrow, &()));
@@ -124,10 +126,12 @@ async fn measure_bytes(consumers: usize, backlog: usize, way: ConsumeWay) -> Con
         match backlog {
             _ if way == ConsumeWay::Jobs => _ = jobs.put(&()).await.unwrap(),
             0 => Queue::new(&producer.zk, "/q").put("").await.unwrap(),
-            _ => delayed.put_after(Duration::ZERO, "").await.unwrap(),
+            _ => delayed.put_at(yesterday, "").await.unwrap(),
         }
         settle(&clients).await;
+        let put_at = Instant::now();
         while done.try_recv().is_err() {
+            assert!(put_at.elapsed() < 200 * STEP, "no consumer takes the item");
             advance(STEP).await;
             settle(&clients).await;
         }

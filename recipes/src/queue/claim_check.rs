@@ -58,6 +58,12 @@ impl ClaimCheck {
         self.planned.as_ref().map(|(time, _)| *time)
     }
 
+    /// Whether one of the planned claims still exists.
+    pub(super) fn has_lasting_claim(&self, claims: &BTreeSet<ItemKeyAndName>) -> bool {
+        let planned = self.planned.as_ref();
+        planned.is_some_and(|(_, planned)| !planned.is_disjoint(claims))
+    }
+
     /// Checks the planned claims that still exist.
     pub(super) async fn run(
         &mut self,

@@ -294,7 +294,9 @@ impl UnclaimedItems {
             biased;
             () = sleep_until(check_at.unwrap_or_else(now)), if check_at.is_some() => {
                 let (zk, directory) = (self.queue.zk.until_answered(), self.queue.claims_path());
-                Box::pin(self.queue.protect_claims(&zk, &directory)).await?;
+                if self.claim_check.has_lasting_claim(&self.claims.names) {
+                    Box::pin(self.queue.protect_claims(&zk, &directory)).await?;
+                }
                 Box::pin(self.claim_check.run(&zk, &directory, &self.claims.names)).await?;
             }
             changed = self.items.wait_for_event() => changed?,
