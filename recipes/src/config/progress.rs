@@ -1,4 +1,4 @@
-//! Follows which value the application works with, and gives that to the [reporter](Reporter).
+//! Follows which value the application works with, for its [`InstanceReporter`].
 //!
 //! Without a handler, the application has each value that has passed the check. With one, it has
 //! the last value for which the handler has returned `Ok`.
@@ -14,7 +14,7 @@ use zk_client::Handle;
 use super::ActiveRevision;
 use super::handler::{HandlerEvent, HandlerFailure};
 use super::report::Rejection;
-use super::reporter::{LayerOutcome, Reporter, ReporterSpec};
+use super::reporter::{InstanceReporter, LayerOutcome, ReporterSpec};
 use crate::cache::znode_cache::Snapshot;
 use crate::support::clock::now;
 
@@ -31,7 +31,7 @@ pub(super) struct ApplicationProgress {
     failure: Option<HandlerFailure>,
     applied: Option<AppliedValue>,
     spec: Option<ReporterSpec>,
-    reporter: Option<Reporter>,
+    reporter: Option<InstanceReporter>,
     /// The outcome of the last snapshot for each layer, without the result of the handler.
     pub(super) outcomes: Vec<LayerOutcome>,
 }
@@ -61,7 +61,7 @@ impl ApplicationProgress {
             handler_runtime: None,
             failure: None,
             applied: None,
-            reporter: spec.as_ref().map(|spec| Reporter::new(zk, spec)),
+            reporter: spec.as_ref().map(|spec| InstanceReporter::new(zk, spec)),
             spec,
             outcomes: Vec::new(),
         }
@@ -156,7 +156,10 @@ impl ApplicationProgress {
             reporter.retract_confirmations();
             return false;
         }
-        self.reporter = self.spec.as_ref().map(|spec| Reporter::new(&self.zk, spec));
+        self.reporter = self
+            .spec
+            .as_ref()
+            .map(|spec| InstanceReporter::new(&self.zk, spec));
         self.reporter.is_some()
     }
 

@@ -1,8 +1,7 @@
 //! Keeps the [reports](super::report) of this instance, one for each layer.
 //!
 //! ```text
-//!  path exists ─► empty report ─► the application gets a value ─► first report ─► second report
-//!                                                                      └── min_ready ──┘
+//!  empty report ─► the value ─► first report ─► min_ready ─► second report
 //! ```
 //!
 //! The empty report precedes the first value, so a publisher sees an instance that dies of it.
@@ -62,7 +61,7 @@ pub(super) struct ReporterSpec {
 
 /// The reports of one instance. It writes them in the background.
 #[derive(Debug)]
-pub(super) struct Reporter {
+pub(super) struct InstanceReporter {
     zk: Handle,
     node_name: String,
     id_hash: StableHasher,
@@ -78,7 +77,7 @@ struct LayerReport {
     rejects_last_write: bool,
 }
 
-impl Reporter {
+impl InstanceReporter {
     pub(super) fn new(zk: &Handle, spec: &ReporterSpec) -> Self {
         let new_layer = |path: &String| LayerReport {
             path: path.clone(),

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  new value ─► temporary file ─► --check ─► rename ─► --reload ─► report
-//!                                                         └─ fails ─► the old file ─► --reload
+//!  failed --reload ─► the old file ─► --reload ─► report
 //! ```
 
 use std::io::{self, Read, Seek, SeekFrom};
