@@ -82,8 +82,17 @@ pub(crate) enum DriverCommand {
     /// Like `Close`, but leave the session open for another client.
     Detach {
         drain: Duration,
-        result_sender: oneshot::Sender<Option<SessionToken>>,
+        result_sender: oneshot::Sender<DetachResult>,
     },
+}
+
+/// How a detach has ended.
+#[derive(Clone)]
+pub(crate) enum DetachResult {
+    Token(SessionToken),
+    /// The client could not delete all znodes that must not outlast it.
+    NodesLeft,
+    NoSession,
 }
 
 impl DriverCommand {

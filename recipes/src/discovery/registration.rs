@@ -49,7 +49,7 @@ impl<P: Serialize + DeserializeOwned> Registration<P> {
         let id = instance.id.clone();
         let json = encode_registration(instance, ServiceType::Dynamic)?;
         let spec = NodeSpec {
-            zk: zk.clone(),
+            zk: zk.with_lasting_nodes(),
             path,
             parents: ParentRule::PERSISTENT,
             backoff: RetryPolicy::default(),

@@ -86,7 +86,7 @@ impl PersistentNode {
         options: PersistentNodeOptions,
     ) -> Self {
         let spec = NodeSpec {
-            zk: zk.as_handle().clone(),
+            zk: zk.as_handle().with_lasting_nodes(),
             path: path.into(),
             parents: ParentRule::PERSISTENT,
             backoff: RetryPolicy::default(),
@@ -104,7 +104,7 @@ impl PersistentNode {
     pub(super) fn join(zk: &Handle, directory: &str, id: &str, data: impl IntoData) -> Self {
         let check = check_path(directory).and(check_name("id", id));
         let spec = NodeSpec {
-            zk: zk.clone(),
+            zk: zk.with_lasting_nodes(),
             path: child_path(directory, id),
             parents: ParentRule::OWN_CONTAINER,
             backoff: RetryPolicy::default(),

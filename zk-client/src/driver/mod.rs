@@ -14,10 +14,12 @@ pub(crate) mod key_pool;
 pub(crate) mod marker_refusals;
 pub(crate) mod members;
 mod path_locks;
+pub(crate) mod recipe_nodes;
 pub(crate) mod session_info;
 pub(crate) mod state_stream;
 
 use std::io;
+use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -33,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 use zk_proto::Zxid;
 
-use crate::command::{CommandReceiver, DriverCommand, EventSender, ReplySender};
+use crate::command::{CommandReceiver, DetachResult, DriverCommand, EventSender, ReplySender};
 use crate::config::{AnyCredentials, ValidatedConfig};
 use crate::driver::clock::SessionClock;
 use crate::driver::connection::{
@@ -50,7 +52,6 @@ use crate::metrics;
 use crate::net::dial::Dialer;
 use crate::net::host_list::{HostList, ServerAddress};
 use crate::runtimes::{EXIT_FINAL_TASKS_WAIT_MAX, wait_for_next_round};
-use crate::session::token::SessionToken;
 use crate::session::{Reply, Session, SessionAction, SessionConfig, WatcherId};
 use crate::state::{CloseReport, SessionEnd, State};
 use crate::watch::event::{WatchEnd, WatchItem};
@@ -86,6 +87,7 @@ pub(crate) struct DriverChannels {
     pub(crate) last_connect_error: watch::Receiver<String>,
     pub(crate) deferred_close: Weak<DeferredClose>,
     pub(crate) final_tasks: FinalTasks,
+    pub(crate) last_outage: watch::Receiver<Option<Range<Instant>>>,
 }
 
 /// Starts the task of a client. The task ends when the session has stopped, after
@@ -123,6 +125,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
     let (state_changes, _) = broadcast::channel(UNREAD_STATE_CHANGES_MAX);
     let (first_out, first_session) = oneshot::channel();
     let (failure_out, last_connect_error) = watch::channel("no attempt was made".to_owned());
+    let (outage_out, last_outage) = watch::channel(None);
     let weak_changes = state_changes.downgrade();
     let deferred_close = Arc::new(DeferredClose::new(settings.runtimes.is_shared));
     let weak_close = Arc::downgrade(&deferred_close);
@@ -155,9 +158,12 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         state_changes,
         first_session: Some(first_out),
         last_connect_error: failure_out,
+        last_outage: outage_out,
+        outage_start: Instant::now(),
         final_tasks: final_tasks.clone(),
         pending_closes: FuturesUnordered::new(),
         unfinished_tasks: 0,
+        has_unknown_nodes: false,
         close_waiters: Vec::new(),
         detach_waiters: Vec::new(),
     };
@@ -174,6 +180,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         last_connect_error,
         deferred_close: weak_close,
         final_tasks,
+        last_outage,
     }
 }
 
@@ -199,6 +206,8 @@ struct Driver {
     /// Number of attempts since the client was last connected. `None` after the warning was logged.
     connect_attempts: Option<u32>,
     connected_gauge: metrics::ConnectedGauge,
+    /// When the client has started, or has last lost a connection on which it could write.
+    outage_start: Instant,
     /// Waits for a change of the ensemble's members, if the client follows them.
     membership_watch: Option<BoxFuture<'static, MembershipUpdate>>,
     in_flight_limit: Arc<InFlightLimit>,
@@ -212,6 +221,8 @@ struct Driver {
     pending_closes: FuturesUnordered<BoxFuture<'static, CloseRequest>>,
     /// The number of final tasks for which the close could not wait.
     unfinished_tasks: usize,
+    /// Whether a detach has begun while a create of a recipe had no reply.
+    has_unknown_nodes: bool,
 
     // The other ends of the `DriverChannels`.
     sessions: watch::Sender<Arc<SessionInfo>>,
@@ -219,10 +230,11 @@ struct Driver {
     state_changes: broadcast::Sender<StateChange>,
     first_session: Option<oneshot::Sender<Result<(), ErrorKind>>>,
     last_connect_error: watch::Sender<String>,
+    last_outage: watch::Sender<Option<Range<Instant>>>,
 
     // The callers that wait until the client has stopped.
     close_waiters: Vec<oneshot::Sender<CloseReport>>,
-    detach_waiters: Vec<oneshot::Sender<Option<SessionToken>>>,
+    detach_waiters: Vec<oneshot::Sender<DetachResult>>,
 }
 
 impl Drop for Driver {
@@ -464,12 +476,21 @@ impl Driver {
             is_detach,
         };
         self.final_tasks.closing.cancel();
-        if self.final_tasks.tracker.is_empty() {
+        if self.final_tasks.tracker.is_empty() && !is_detach {
             return self.begin_close(now, request);
         }
-        let finished = self.final_tasks.clone().finish(drain);
+        let final_tasks = self.final_tasks.clone();
+        let sessions = self.sessions.subscribe();
+        let finished = async move {
+            final_tasks.finish(drain).await;
+            if is_detach {
+                let session = Arc::clone(&sessions.borrow());
+                session.recipe_nodes.finish_creates().await;
+            }
+        };
+        let limited = tokio::time::timeout(drain, finished);
         self.pending_closes
-            .push(finished.map(move |()| request).boxed());
+            .push(limited.map(move |_| request).boxed());
     }
 
     fn begin_close(&mut self, now: Duration, request: CloseRequest) {
@@ -479,9 +500,23 @@ impl Driver {
             .max(self.final_tasks.report_unfinished());
         let drain = request.deadline.saturating_sub(now);
         if request.is_detach {
+            self.delete_recipe_nodes(now);
             self.session.detach(now, drain);
         } else {
             self.session.close(now, drain);
+        }
+    }
+
+    /// Ends the terms of a session that is being detached, and then deletes their znodes.
+    fn delete_recipe_nodes(&mut self, now: Duration) {
+        let Some(session) = self.session_info.clone() else {
+            return;
+        };
+        self.on_session_ended(now, SessionEnd::Detached);
+        self.has_unknown_nodes = session.recipe_nodes.has_unfinished_creates();
+        for target in session.recipe_nodes.take_all() {
+            self.session
+                .enqueue_cleanup(now, target, Some(session.generation), None);
         }
     }
 
@@ -554,6 +589,12 @@ impl Driver {
                     mut report,
                     token,
                 } => {
+                    let has_nodes_left = report.cleanups_left > 0 || self.has_unknown_nodes;
+                    let detached = match token {
+                        None => DetachResult::NoSession,
+                        Some(_) if has_nodes_left => DetachResult::NodesLeft,
+                        Some(token) => DetachResult::Token(token),
+                    };
                     report.cleanups_left += self.unfinished_tasks;
                     self.report_first_session(Err(ErrorKind::SessionEnded(end)));
                     // The caller may have stopped waiting.
@@ -561,7 +602,7 @@ impl Driver {
                         let _ignored = result_sender.send(report);
                     }
                     for result_sender in self.detach_waiters.drain(..) {
-                        let _ignored = result_sender.send(token.clone());
+                        let _ignored = result_sender.send(detached.clone());
                     }
                 }
             }
@@ -683,7 +724,15 @@ impl Driver {
     }
 
     fn change_state(&mut self, to: State) {
+        // The outage comes first, so that a task that sees the new state sees the outage too.
+        if to == State::Connected {
+            let outage = self.outage_start..Instant::now();
+            self.last_outage.send_replace(Some(outage));
+        }
         let from = self.state.send_replace(to);
+        if from == State::Connected {
+            self.outage_start = Instant::now();
+        }
         if to == State::Suspended {
             metrics::count_lost_connection();
         }

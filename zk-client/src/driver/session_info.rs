@@ -13,6 +13,7 @@ use super::clock::SessionClock;
 use super::key_pool::KeyPool;
 use super::marker_refusals::MarkerRefusals;
 use super::path_locks::PathLocks;
+use super::recipe_nodes::RecipeNodes;
 use crate::state::SessionEnd;
 
 /// The state of one session, as the client's task publishes it.
@@ -38,6 +39,7 @@ pub(crate) struct SessionInfo {
     marker_refusals: std::sync::Mutex<MarkerRefusals>,
     /// The session creates owned znodes with the same absolute path one at a time.
     pub(crate) fixed_name_locks: PathLocks,
+    pub(crate) recipe_nodes: RecipeNodes,
 }
 
 impl SessionInfo {
@@ -62,6 +64,7 @@ impl SessionInfo {
             keys: Arc::default(),
             marker_refusals: std::sync::Mutex::default(),
             fixed_name_locks: PathLocks::default(),
+            recipe_nodes: RecipeNodes::default(),
         }
     }
 

@@ -6,7 +6,7 @@ pub(crate) mod lease;
 mod recipe_support;
 
 use std::fmt;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use zk_proto::{Acl, OpCode, Path, PathError, SessionId};
 
 use crate::codec::IntoData;
-use crate::command::DriverCommand;
+use crate::command::{DetachResult, DriverCommand};
 use crate::config::{AnyCredentials, ValidatedConfig};
 use crate::driver;
 use crate::driver::deferred_close::DeferredClose;
@@ -62,6 +62,7 @@ pub(crate) struct SharedClientState {
     pub(crate) runtimes: BackgroundRuntimes,
     deferred_close: Weak<DeferredClose>,
     final_tasks: FinalTasks,
+    last_outage: watch::Receiver<Option<Range<Instant>>>,
     pub(crate) marker_directory: String,
     /// The servers with which the client has started.
     pub(crate) configured_servers: Vec<String>,
@@ -494,6 +495,7 @@ impl Client {
             runtimes,
             deferred_close: channels.deferred_close,
             final_tasks: channels.final_tasks,
+            last_outage: channels.last_outage,
             marker_directory,
             configured_servers,
             listings: SharedListings::default(),
@@ -620,19 +622,27 @@ impl Client {
     /// [disconnect timeout](crate::ClientConfig::disconnect_timeout). The client first waits up to
     /// `drain` for replies and for deletions in the background. Watches are not handed over.
     ///
+    /// The terms of the session's guards end, and the client deletes the znodes with which recipes
+    /// hold something, wait, share work or report. Other ephemeral znodes stay, also those of a
+    /// `Group`, a `Registry` and a `PersistentNode`.
+    ///
     /// # Errors
-    /// [`ErrorKind::SessionEnded`] if there is no session to hand over.
+    /// [`ErrorKind::SessionEnded`] if there is no session to hand over. [`ErrorKind::Timeout`] if
+    /// the client could not finish its deletions. A resumed session would keep those znodes for
+    /// ever, so this one expires instead.
     pub async fn detach(self, drain: Duration) -> Result<SessionToken> {
         let (result_sender, token) = oneshot::channel();
         self.send(DriverCommand::Detach {
             drain,
             result_sender,
         });
-        if let Ok(Some(token)) = token.await {
-            return Ok(token);
-        }
-        let end = self.session().end().unwrap_or(SessionEnd::Closed);
-        let kind = ErrorKind::SessionEnded(end);
+        let kind = match token.await {
+            Ok(DetachResult::Token(token)) => return Ok(token),
+            Ok(DetachResult::NodesLeft) => ErrorKind::Timeout,
+            Ok(DetachResult::NoSession) | Err(_) => {
+                ErrorKind::SessionEnded(self.session().end().unwrap_or(SessionEnd::Closed))
+            }
+        };
         Err(Error::not_applied(OpCode::CLOSE_SESSION, None, kind))
     }
 }

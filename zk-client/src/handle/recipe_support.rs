@@ -1,16 +1,20 @@
 //! The methods of a handle that only our own crates use. They can change in any release.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use tokio::runtime;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use zk_proto::inheritance::{AclInheritance, AclRole};
 use zk_proto::path::parent_of;
 use zk_proto::{Acl, Stat, Zxid};
 
 use super::{Handle, SessionRef};
+use crate::command::DriverCommand;
 use crate::driver::clock::SessionClock;
+use crate::driver::recipe_nodes::{RecipeNodeKey, RecipeNodes};
 use crate::error::Result;
 use crate::ops::admin::ReadSnapshot;
 use crate::ops::batch_read::{self, NodeReply};
@@ -25,6 +29,10 @@ use crate::ops::{TxnOp, acl_copy, admin, commit_once, container_acl, marker, tre
 pub(super) struct RecipeSettings {
     /// See [`Handle::with_recovery`].
     has_recovery: bool,
+    /// Whether the handle belongs to a recipe.
+    is_recipe: bool,
+    /// See [`Handle::with_lasting_nodes`].
+    has_lasting_nodes: bool,
     /// An absolute path; see [`Handle::with_acl_source`].
     acl_source: Option<(Arc<str>, AclRole)>,
     /// Replaces the ACL of the idempotency keys; see [`crate::ops::receipt`].
@@ -84,7 +92,20 @@ impl Handle {
         self.clone_with(|inner| {
             inner.set_retry_policy(policy);
             inner.recipe.has_recovery = true;
+            inner.recipe.is_recipe = true;
         })
+    }
+
+    /// Lets the ephemeral znodes of this recipe stay after a [`detach`](crate::Client::detach).
+    #[must_use]
+    pub fn with_lasting_nodes(&self) -> Self {
+        self.clone_with(|inner| inner.recipe.has_lasting_nodes = true)
+    }
+
+    /// The last time in which the client could not write, up to its present or last connection.
+    #[must_use]
+    pub fn last_outage(&self) -> Option<Range<Instant>> {
+        self.0.shared.last_outage.borrow().clone()
     }
 
     /// Returns the handle of the recipe at `path`. Its znodes
@@ -262,6 +283,13 @@ impl Handle {
         self.clone_with(|inner| inner.recipe.has_recovery = has_recovery)
     }
 
+    /// The table for the ephemeral znodes of this session. `None` if they outlast a detach.
+    pub(crate) fn recipe_nodes(&self) -> Option<&RecipeNodes> {
+        let recipe = &self.0.recipe;
+        let session = self.pinned_session()?;
+        (recipe.is_recipe && !recipe.has_lasting_nodes).then_some(&session.recipe_nodes)
+    }
+
     pub(crate) fn has_recovery(&self) -> bool {
         self.0.recipe.has_recovery
     }
@@ -314,6 +342,17 @@ impl Handle {
 
 #[doc(hidden)]
 impl SessionRef {
+    /// Deletes a recipe's znode in the background, in place of its [`OwnedNode`].
+    pub fn discard_recipe_node(&self, key: RecipeNodeKey) {
+        if let Some(target) = self.info().recipe_nodes.remove(key) {
+            self.send(DriverCommand::Cleanup {
+                target,
+                generation: Some(self.generation()),
+                result_sender: None,
+            });
+        }
+    }
+
     /// Returns a token that is cancelled when the session ends.
     #[must_use]
     pub fn ended_token(&self) -> CancellationToken {

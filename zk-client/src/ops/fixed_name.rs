@@ -74,6 +74,9 @@ fn spawn_commit(create: &Create, session: SessionRef) -> JoinHandle<Result<Owned
 
 async fn commit(create: Create, session: SessionRef) -> Result<OwnedNode> {
     let path = create.prepend_chroot(create.path.clone());
+    let Some(_in_progress) = session.info().recipe_nodes.begin_create() else {
+        return Err(create.not_applied_error(ErrorKind::Closed));
+    };
     let locks = &session.info().fixed_name_locks;
     let written = locks.run(&path, write_znode(&create, &session)).await;
     let (czxid, ctime_ms) = written.map_err(|error| {

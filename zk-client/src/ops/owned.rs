@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 use zk_proto::{OpCode, Stat, Zxid};
 
 use crate::command::DriverCommand;
+use crate::driver::recipe_nodes::{RecipeNodeKey, RecipeNodes};
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::{Handle, SessionRef};
 use crate::ops::Created;
@@ -16,10 +17,18 @@ use crate::session::CleanupTarget;
 #[derive(Debug)]
 pub(crate) struct DeleteOnDrop {
     handle: Handle,
-    target: Option<CleanupTarget>,
+    target: Option<TargetSlot>,
     /// The session that ends an ephemeral znode. `None` for a persistent znode.
     generation: Option<u64>,
     released: OnceLock<NodeDeletedFlag>,
+}
+
+/// The place where a [`DeleteOnDrop`] keeps its znode.
+#[derive(Debug)]
+enum TargetSlot {
+    Own(CleanupTarget),
+    /// A key of the session's [`RecipeNodes`].
+    Recipe(RecipeNodeKey),
 }
 
 /// Set when a transaction has deleted the znode.
@@ -44,18 +53,32 @@ impl DeleteOnDrop {
     }
 
     pub(crate) fn arm(&mut self, target: CleanupTarget) {
-        self.target = Some(target);
+        self.disarm();
+        self.target = Some(match self.recipe_nodes() {
+            Some(nodes) => TargetSlot::Recipe(nodes.insert(target)),
+            None => TargetSlot::Own(target),
+        });
     }
 
     pub(crate) fn disarm(&mut self) {
-        self.target = None;
+        self.take_target();
+    }
+
+    /// Returns `None` if the znode outlasts a detach.
+    fn recipe_nodes(&self) -> Option<&RecipeNodes> {
+        let is_ephemeral = self.generation.is_some();
+        self.handle.recipe_nodes().filter(|_| is_ephemeral)
     }
 
     /// Returns the znode, if it must still be deleted.
     fn take_target(&mut self) -> Option<CleanupTarget> {
         let flag = self.released.get();
         let is_released = flag.is_some_and(|flag| flag.0.load(Ordering::Relaxed));
-        self.target.take().filter(|_| !is_released)
+        let target = match self.target.take()? {
+            TargetSlot::Own(target) => target,
+            TargetSlot::Recipe(key) => self.recipe_nodes()?.remove(key)?,
+        };
+        (!is_released).then_some(target)
     }
 }
 
@@ -195,6 +218,18 @@ impl OwnedNode {
                     Outcome::Unknown,
                 ))
             }
+        }
+    }
+}
+
+#[doc(hidden)]
+impl OwnedNode {
+    /// The key for [`SessionRef::discard_recipe_node`]. `None` if the znode outlasts a detach.
+    #[must_use]
+    pub const fn recipe_key(&self) -> Option<RecipeNodeKey> {
+        match self.delete_on_drop.target {
+            Some(TargetSlot::Recipe(key)) => Some(key),
+            Some(TargetSlot::Own(_)) | None => None,
         }
     }
 }

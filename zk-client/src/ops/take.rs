@@ -15,7 +15,7 @@ use super::owned::OwnedNode;
 use super::retry::RetryPolicy;
 use super::txn::{Txn, is_extension_refused, mismatched_results_error};
 use super::{Child, Node};
-use crate::error::{ErrorKind, Outcome, Result};
+use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::Handle;
 
 /// Removes the oldest sequential children of a znode, and returns their names and contents. Each
@@ -219,6 +219,9 @@ impl Take {
     /// If you drop the future, claims may stay until the session ends.
     pub async fn claim_in_one_request(self, claims: &str) -> Result<Option<Vec<OwnedNode>>> {
         let session = self.handle.live_session().await?;
+        let Some(_in_progress) = session.info().recipe_nodes.begin_create() else {
+            return Err(Error::not_applied(OpCode::MULTI, None, ErrorKind::Closed));
+        };
         let mut take = self.skip_claimed(claims);
         take.take.claim_acl = Some(session.acl_for(AclRole::Member));
         let Some(TakeReply { children, zxid, .. }) = take.commit(&session).await? else {
