@@ -15,12 +15,14 @@ pub use crate::layout::config::{
     is_config_report_node, is_config_revision, is_staged_value, parse_revision_name,
 };
 pub use crate::layout::{
-    Access, CLAIMS_SUFFIX, CRON_ELECTION, ChildList, ChildLister, Contender, ContenderQueue,
-    Family, INNER_CLAIMS, ItemKey, JOB_QUEUE_PAUSE, JobDirectory, KAZOO_CLAIMS, KAZOO_ITEMS,
-    LAYOUTS, ListedZnode, LockKind, LockRecipe, NameFilter, PARTITIONER_LOCKS, PARTITIONER_MEMBERS,
-    POOL_MEMBERS, POOL_TASKS, Position, QUEUE_FORMATS, REVOKE_REQUEST, ROUND_FLAG, Rank,
-    RecipeKind, RecipeLayout, SemaphoreDirectories, StoredLease, format_instance,
-    is_contender_name, is_job_pause, is_kazoo_lease_name, is_member_name, is_reserved_name,
-    is_service_instance, list_or_empty, or_empty, parse_job_time, parse_lease_number,
-    parse_member_count, read_if_allowed, read_lease_records,
+    Access, CLAIMS_SUFFIX, CRON_ELECTION, CandidateKind, ChildList, ChildLister, Contender,
+    ContenderQueue, Family, INNER_CLAIMS, ItemKey, JOB_QUEUE_PAUSE, JobDirectory, KAZOO_CLAIMS,
+    KAZOO_ITEMS, LAYOUTS, ListedZnode, LockKind, LockRecipe, NameFilter, PARTITIONER_LOCKS,
+    PARTITIONER_MEMBERS, POOL_MEMBERS, POOL_TASKS, Position, QUEUE_FORMATS, REVOKE_REQUEST,
+    ROUND_FLAG, Rank, RecipeKind, RecipeLayout, SemaphoreDirectories, StoredLease, StoredRank,
+    control_directory_of_election, control_directory_of_lease, format_instance, is_candidate_name,
+    is_contender_name, is_job_pause, is_kazoo_lease_name, is_member_name, is_rank_name,
+    is_reserved_name, is_service_instance, list_or_empty, or_empty, parse_job_time,
+    parse_lease_number, parse_member_count, read_if_allowed, read_lease_records,
 };
+pub use crate::support::environment::process_name;

@@ -3,6 +3,7 @@
 use zk_client::{CodecError, ErrorKind, Outcome, SessionEnd, WatchEnd};
 
 use crate::config::RolloutError;
+use crate::election::HandoverError;
 use crate::fencing_token::FencingToken;
 use crate::resource::Resource;
 use crate::support::arguments::invalid_path;
@@ -56,6 +57,10 @@ pub enum Error {
     /// [`ConfigStore::wait_for_instances`](crate::ConfigStore::wait_for_instances).
     #[error(transparent)]
     Rollout(#[from] RolloutError),
+    /// The leadership has not moved as requested. See
+    /// [`LeaderView::hand_over`](crate::LeaderView::hand_over).
+    #[error(transparent)]
+    Handover(#[from] HandoverError),
     /// A value cannot be encoded, or data cannot be decoded.
     #[error(transparent)]
     Codec(#[from] CodecError),
@@ -176,6 +181,7 @@ impl Error {
         match self {
             Self::Client(error) => error.outcome(),
             Self::Lost(lost) => lost.outcome,
+            Self::Handover(error) => error.outcome(),
             Self::Replaced { .. } | Self::Stopped => Outcome::Unknown,
             Self::CacheTooLarge { .. }
             | Self::Conflict { .. }
@@ -346,6 +352,13 @@ pub enum LossReason {
     /// over.
     #[error("its time is over")]
     TimedOut,
+    /// This client has renewed the [`TimeLease`](crate::TimeLease), and only the newest guard can
+    /// commit. Only [`Term::commit`](crate::Term::commit) reports this reason. The term continues.
+    #[error("a later guard has renewed it")]
+    Renewed,
+    /// The holder has missed the deadline of its [`watchdog`](crate::Term::watchdog).
+    #[error("the holder has shown no progress in time")]
+    Stalled,
     /// The holder has released the lock. This is not a loss. Only
     /// [`Term::ended`](crate::Term::ended) and work that was still running during the release
     /// report this reason.

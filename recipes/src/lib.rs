@@ -88,10 +88,10 @@
 //! `state` of a job is `ready`, `running`, `delayed` or `dead`. The counter of losses also counts
 //! the expected ones, such as the guards that end when you close the client.
 //!
-//! The two metrics of handlers cover `run` of elections, partitioners and task pools, and begin at
-//! 0 with that call. Their `path` is that of the recipe, and never that of an item. Their `result`
-//! is never `dead`. It is `interrupted` after a shutdown or a rebalance has asked the handler to
-//! stop, whatever the handler returns.
+//! The two metrics of handlers cover `run` of elections, leases, partitioners and task pools, and
+//! begin at 0 with that call. Their `path` is that of the recipe, and never that of an item. Their
+//! `result` is never `dead`. It is `interrupted` after a shutdown, a handover or a rebalance has
+//! asked the handler to stop, whatever the handler returns.
 //!
 //! # Outages
 //!

@@ -814,7 +814,11 @@ async fn participants_are_listed_and_the_holder_can_be_revoked() {
     let lock = next.enqueue_for_lock().await;
     let seen = mutex.participants().await.unwrap();
     let seen = seen.iter().map(|seen| (&*seen.id, seen.is_holder));
-    assert_eq!(seen.collect::<Vec<_>>(), [(&b"a"[..], true), (b"", false)]);
+    let process = zk_recipes::__private::process_name().as_bytes();
+    assert_eq!(
+        seen.collect::<Vec<_>>(),
+        [(&b"a"[..], true), (process, false)]
+    );
     let mut revoked = Box::pin(guard.revoked());
     assert!(futures::poll!(&mut revoked).is_pending());
     next.mutex().revoke().await.unwrap();

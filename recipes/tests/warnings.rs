@@ -7,7 +7,7 @@ use tempfile::NamedTempFile;
 use tokio::time::Instant;
 use tracing::Dispatch;
 use tracing::subscriber::{DefaultGuard, NoSubscriber};
-use zk_recipes::{Config, TtlNode};
+use zk_recipes::{Config, LeaderLatch, TtlNode};
 use zk_testkit::{ErrorCode, OpCode};
 
 use crate::cache::wait_for_condition;
@@ -123,4 +123,33 @@ async fn a_ttl_node_that_expires_during_its_renewal_does_not_warn() {
         }
     });
     assert!(!log.await.contains("a recipe has failed"));
+}
+
+#[tokio::test]
+async fn a_long_wait_for_a_lock_names_its_holder_once() {
+    for is_own in [false, true] {
+        let server = start_server_on_real_clock().await;
+        let [waiter, other] = ProxiedClient::connect_many(&server).await;
+        let holder = if is_own { &waiter } else { &other };
+        let _guard = holder.lock().await;
+        let log = WarningLog::start();
+        let _waiting = waiter.enqueue_for_lock().await;
+        // A candidate waits for as long as its leader lives.
+        let latch = LeaderLatch::new(&waiter.zk, "/election", "a");
+        let _leader = latch.campaign().await.unwrap();
+        let mut campaign = Box::pin(latch.campaign());
+        assert!(run_until_blocked(&waiter.zk, &mut campaign).await.is_none());
+
+        for (seconds, count) in [(40, 0), (25, 1), (120, 1)] {
+            skip_time(Duration::from_secs(seconds));
+            assert!(run_until_blocked(&waiter.zk, &mut campaign).await.is_none());
+            assert_eq!(log.read().lines().count(), count, "{}", log.read());
+        }
+        let text = log.read();
+        assert!(
+            text.contains(&format!(" pid {}", std::process::id())),
+            "{text}"
+        );
+        assert_eq!(text.contains("this client holds it"), is_own, "{text}");
+    }
 }

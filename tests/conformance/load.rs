@@ -190,7 +190,7 @@ const STATED_COSTS: &[(&str, &str, &str)] = &[
     ),
     (
         "TimeLease",
-        recipe_source!("tasks/lease.rs"),
+        recipe_source!("tasks/lease/mod.rs"),
         "one attempt per second",
     ),
 ];

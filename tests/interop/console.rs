@@ -73,11 +73,14 @@ async fn a_browser_shows_every_view_and_follows_the_leader() {
     let _held = lock(&zk, "reporter-1").lock().await.unwrap();
     let waiting = lock(&other, "reporter-2");
     let _waiting = tokio::spawn(async move { waiting.lock().await });
-    let _leading = LeaderLatch::new(&zk, "/app/election", "host-1")
-        .campaign()
-        .await
-        .unwrap();
+    let leader = LeaderLatch::new(&zk, "/app/election", "host-1");
+    let leading = leader.campaign().await.unwrap();
+    let _leading = tokio::spawn(async move {
+        leading.stopping().await;
+        leading.release().await
+    });
     let candidate = LeaderLatch::new(&other, "/app/election", "host-2");
+    candidate.set_rank(Some(u64::MAX));
     let _candidate = tokio::spawn(async move { candidate.campaign().await });
     let group = Group::new(&zk, "/app/members");
     let members = ["host-1", "host-2"].map(|id| group.join(id, "up"));

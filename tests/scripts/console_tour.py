@@ -277,9 +277,14 @@ def act_on_job_queue(tour):
 
 
 def act_on_recipes(tour):
-    """Asks a holder to release, and compares and rolls back a configuration."""
+    """Asks a holder to release, hands a leadership over, and compares and rolls back a configuration."""
     confirm(tour, "Ask to release", ["Ask reporter-1 to release?"])
     tour.wait_for("holds it, was asked to release")
+    tour.click("/app/election")
+    tour.wait_for("stands by, rank 18446744073709551615")
+    tour.keep("election")
+    confirm(tour, "Make leader", ["Hand the leadership over to host-2?"])
+    tour.wait_for("leads, rank 18446744073709551615")
     tour.click("/app/config")
     tour.wait_for("2 instances", "web-1", "up to date", "rejects the newest value: not a valid value: <b>too fast</b>")
     tour.wait_for("Staged for web-1 by ann@ops-1: <i>the sale</i>", "the staged value", "Author", "Message")

@@ -15,7 +15,7 @@ use crate::options::GlobalOptions;
 use crate::pod::PodArgs;
 use crate::recipes::barrier::BarrierVerb;
 use crate::recipes::cron::CronArgs;
-use crate::recipes::with_lock::{LockArgs, RwlockArgs, SemaphoreArgs};
+use crate::recipes::with_lock::{ElectArgs, LockArgs, RwlockArgs, SemaphoreArgs};
 use crate::restore::RestoreArgs;
 use crate::restore::load::LoadArgs;
 use crate::shell::args::ShellVerb;
@@ -71,7 +71,7 @@ pub(crate) enum CliCommand {
     /// Run a command while holding one of a limited number of permits
     Semaphore(SemaphoreArgs),
     /// Run a command after winning a leader election
-    Elect(LockArgs),
+    Elect(ElectArgs),
     /// Run a command on a schedule, once for all machines
     Cron(CronArgs),
     /// Hold other clients back, or begin and end something together with them

@@ -13,8 +13,8 @@ const GROUPS: [(&str, &str); 3] = [
     ),
     (
         "Recipes",
-        "recipes lock rwlock semaphore elect holders cron barrier jobs queue counter config \
-         group discover task",
+        "recipes lock rwlock semaphore elect handover holders cron barrier jobs queue counter \
+         config group discover task",
     ),
     (
         "Operating",

@@ -152,7 +152,17 @@ fn run(cli: Cli) -> Result<u8> {
             run_with_lock(&options, &args.lock, LockKind::Semaphore { limit })
         }
         Some(CliCommand::Cron(args)) => block_on(cron::run(&options, &args)),
-        Some(CliCommand::Elect(args)) => run_with_lock(&options, &args, LockKind::Elect),
+        Some(CliCommand::Elect(args)) => {
+            let id = args.id.as_deref();
+            run_with_lock(
+                &options,
+                &args.lock,
+                LockKind::Elect {
+                    id,
+                    rank: args.rank,
+                },
+            )
+        }
         Some(CliCommand::Barrier(BarrierVerb::Simple(verb))) => {
             block_on(run_until_ctrl_c(barrier::run(&options, &verb)))
         }
@@ -167,7 +177,7 @@ fn run(cli: Cli) -> Result<u8> {
 
 /// Returns a special exit code if zk itself fails, so that scripts can distinguish this from a
 /// failure of the command.
-fn run_with_lock(options: &GlobalOptions, args: &LockArgs, lock_kind: LockKind) -> Result<u8> {
+fn run_with_lock(options: &GlobalOptions, args: &LockArgs, lock_kind: LockKind<'_>) -> Result<u8> {
     match block_on(with_lock::run(options, args, lock_kind)) {
         Err(error) => {
             error.report(options.json);

@@ -914,6 +914,36 @@ async fn a_holder_receives_the_request_to_release() {
     guard.revoked().await;
 }
 
+#[tokio::test]
+async fn a_leader_hands_over_to_a_ranked_candidate_and_keeps_its_id() {
+    let (zk, mut browser) = start_console().await;
+    let leader = LeaderLatch::new(&zk, "/election", "a");
+    let leader = leader.campaign().await.unwrap();
+    let candidate = LeaderLatch::new(&zk, "/election", "b");
+    candidate.set_rank(Some(u64::MAX));
+    let successor = tokio::spawn(async move { candidate.campaign().await });
+    let mut election = browser.get("recipe?path=/election").await;
+    while election["waiters"][0]["rank"] != "18446744073709551615" {
+        election = browser.get("recipe?path=/election").await;
+    }
+
+    let revoked = browser.post("revoke", election["holders"][0].clone()).await;
+    assert_eq!(revoked.0, StatusCode::BAD_REQUEST);
+    assert_eq!(zk.get(leader.path()).await.unwrap().data, "a");
+    let absent = json!({ "path": "/election", "to": "c" });
+    let refused = browser.post("hand_over", absent).await;
+    assert_eq!(refused.1["error"], "no eligible candidate has the id c");
+
+    let request = browser.post("hand_over", json!({ "path": "/election", "to": "b" }));
+    let step_down = async {
+        leader.stopping().await;
+        leader.release().await.unwrap();
+    };
+    let (answer, ()) = tokio::join!(request, step_down);
+    assert_eq!(answer, (StatusCode::OK, json!({ "id": "b" })));
+    assert!(successor.await.unwrap().unwrap().is_held());
+}
+
 /// Returns a handle whose znodes only the user of [`Browser::log_in_as_alice`] can use.
 async fn act_as_alice(zk: &Client) -> Handle {
     zk.add_auth("digest", "alice:secret").await.unwrap();

@@ -9,12 +9,13 @@ use zk_client::{Error, Result};
 use zk_proto::Zxid;
 use zk_proto::path::join;
 use zk_recipes::__private::{
-    CRON_ELECTION, Contender, ContenderQueue, ListedZnode, LockRecipe, RecipeKind,
-    SemaphoreDirectories, is_contender_name, is_kazoo_lease_name,
+    CRON_ELECTION, CandidateKind, Contender, ContenderQueue, ListedZnode, LockRecipe, RecipeKind,
+    SemaphoreDirectories, control_directory_of_election, is_contender_name, is_kazoo_lease_name,
 };
 use zk_recipes::Layout;
 
 use crate::nodes::read_nodes;
+use crate::ranks::read_ranks;
 use crate::reader::list_directory;
 use crate::{RecipeNode, TreeReader};
 
@@ -120,9 +121,16 @@ pub(crate) async fn read_lock(
     // A holder that has left since the listing has passed the lock on.
     let deleted = BTreeSet::from_iter(holders.deleted.into_iter().chain(waiters.deleted));
     queue.retain(|name| !deleted.contains(name));
-    let holding = queue.holder_count();
+    let mut nodes = holders.nodes;
+    nodes.extend(waiters.nodes);
+    add_ranks(zk, path, &mut nodes).await?;
+    let is_undecided = |node: &RecipeNode| node.is_undecided && queue.first() == Some(&node.name);
+    let holding = match nodes.iter().any(is_undecided) {
+        true => 0,
+        false => queue.holder_count(),
+    };
     let holder_names = BTreeSet::from_iter(names_of(&queue).into_iter().take(holding));
-    let nodes = holders.nodes.into_iter().chain(waiters.nodes);
+    let nodes = nodes.into_iter();
     let (holder_nodes, waiter_nodes) = nodes.partition(|node| holder_names.contains(&*node.name));
     let has_other_names = |layout| queue.blind_family(layout).is_some();
     Ok(HoldersAndWaiters {
@@ -136,6 +144,24 @@ pub(crate) async fn read_lock(
         has_mixed_layouts: has_other_names(Layout::Curator) && has_other_names(Layout::Kazoo),
         refusal: holders.refusal.or(waiters.refusal),
     })
+}
+
+/// Reads the ranks if a candidate has one.
+async fn add_ranks(zk: &dyn TreeReader, path: &str, nodes: &mut [RecipeNode]) -> Result<()> {
+    let kind = |node: &RecipeNode| CandidateKind::of_name(&node.name);
+    let has_ranks = nodes
+        .iter()
+        .map(kind)
+        .any(|it| it == Some(CandidateKind::Ranked));
+    let Some(directory) = control_directory_of_election(path).filter(|_| has_ranks) else {
+        return Ok(());
+    };
+    let records = read_ranks(zk, &directory).await?.into_iter();
+    let ranks = BTreeMap::from_iter(records.map(|record| (record.candidate, record.rank)));
+    for node in nodes {
+        node.rank = ranks.get(&node.name).copied().flatten();
+    }
+    Ok(())
 }
 
 pub(crate) async fn read_semaphore(

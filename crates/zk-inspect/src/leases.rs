@@ -21,6 +21,8 @@ pub struct LeaseReport {
     pub id: String,
     /// The end, which includes the skew of the clocks.
     pub end_ms: i64,
+    /// Whether the holder renews the lease in `run`, so that it answers a handover.
+    pub is_running: bool,
 }
 
 /// Reads the leases of a znode, the one that ends last first.
@@ -33,6 +35,7 @@ pub async fn read_leases(znode: ListedZnode<'_>) -> Result<Vec<LeaseReport>> {
     let reports = leases.into_iter().map(|lease| {
         let end = lease.end.duration_since(UNIX_EPOCH).unwrap_or_default();
         LeaseReport {
+            is_running: lease.is_running,
             path: lease.path,
             id: lease.holder.chars().take(ID_CHARS_MAX).collect(),
             end_ms: end.as_millis().try_into().unwrap_or(i64::MAX),

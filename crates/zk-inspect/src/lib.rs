@@ -11,6 +11,7 @@ mod leases;
 mod nodes;
 mod queues;
 pub mod quota;
+mod ranks;
 mod reader;
 mod recipes;
 
@@ -19,6 +20,7 @@ pub use holders::{HoldersAndWaiters, read_holders};
 pub use job_queues::{JobList, JobQueueReport, JobReport, has_job_queue};
 pub use leases::{LeaseReport, read_leases};
 pub use nodes::RecipeNode;
+pub use ranks::{LeaseTaker, read_takers};
 pub use reader::{ReadLimits, TreeReader};
 pub use recipes::{
     ConfigRevision, RecipeReport, RecipeState, detect_recipe, detect_recipes, read_recipe,

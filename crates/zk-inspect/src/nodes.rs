@@ -5,9 +5,11 @@ use serde::{Serialize, Serializer};
 use zk_client::{Error, ErrorKind, Node, Result};
 use zk_proto::path::join;
 use zk_proto::{EphemeralOwner, SessionId, Zxid};
+use zk_recipes::__private::CandidateKind;
 use zk_recipes::queue::QueueFormat;
 
 use crate::TreeReader;
+use crate::ranks::serialize_rank;
 
 /// The number of data bytes in the text of a znode.
 const PREVIEW_BYTES: usize = 120;
@@ -36,6 +38,13 @@ pub struct RecipeNode {
     /// Whether this is a lease whose client may not have the permit yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub may_be_waiting: bool,
+    /// The rank that a candidate has published.
+    #[serde(serialize_with = "serialize_rank")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rank: Option<u64>,
+    /// Whether this is a candidate that may still yield to a better rank.
+    #[serde(skip)]
+    pub(crate) is_undecided: bool,
     #[serde(skip)]
     pub(crate) czxid: Zxid,
 }
@@ -53,6 +62,8 @@ impl RecipeNode {
         let content = items.iter().flatten().next().unwrap_or(&node.data);
         Self {
             name: name.to_owned(),
+            is_undecided: CandidateKind::is_undecided(&path, &node.stat),
+            rank: None,
             path,
             version: node.stat.version,
             session,

@@ -23,8 +23,8 @@ use crate::nodes::read_nodes;
 use crate::queues::{read_locking_queue, read_queue};
 use crate::reader::{child_names, list_directory};
 use crate::{
-    ChildList, HoldersAndWaiters, ItemCount, JobQueueReport, LeaseReport, RecipeNode, TreeReader,
-    read_leases,
+    ChildList, HoldersAndWaiters, ItemCount, JobQueueReport, LeaseReport, LeaseTaker, RecipeNode,
+    TreeReader, read_leases, read_takers,
 };
 
 /// A longer status of a scheduled job is not shown. The recipe writes at most a few kilobytes.
@@ -44,11 +44,11 @@ pub struct RecipeReport {
 #[derive(Debug, Serialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum RecipeState {
-    /// A mutex, a leader selector, or kazoo's election.
+    /// A mutex, Curator's leader selector, or kazoo's election.
     Lock(HoldersAndWaiters),
     /// A lock with a reader, or with Curator's name for a writer.
     ReadWriteLock(HoldersAndWaiters),
-    /// A leader latch.
+    /// A leader latch, or a leader selector of this library.
     Election(HoldersAndWaiters),
     /// A semaphore.
     Semaphore(HoldersAndWaiters),
@@ -99,6 +99,8 @@ pub enum RecipeState {
     TimeLease {
         /// The records, also of the leases that have ended.
         leases: Vec<LeaseReport>,
+        /// The clients that wait, the oldest first.
+        takers: Vec<LeaseTaker>,
     },
     /// A barrier that is set, or another unused znode without data.
     Barrier,
@@ -257,7 +259,8 @@ async fn read_state(
         RecipeKind::TimeLease if is_counted_lease(zk, path).await? => None,
         RecipeKind::TimeLease => {
             let leases = read_leases(ListedZnode { zk, path, children }).await?;
-            Some(RecipeState::TimeLease { leases })
+            let takers = read_takers(zk, path).await?;
+            Some(RecipeState::TimeLease { leases, takers })
         }
         RecipeKind::Barrier => Some(RecipeState::Barrier),
         RecipeKind::DoubleBarrier => Some(read_double_barrier(zk, path, children).await?),

@@ -6,36 +6,44 @@
 //! ```
 //!
 //! Each term has a new znode, at the end of the queue. So it has a higher token, and the other
-//! candidates lead first.
+//! candidates lead first, unless ranks decide otherwise.
 
 use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::time::timeout;
-use tracing::{Span, info_span};
-use zk_client::Handle;
+use tracing::{Instrument, Span, info_span};
+use zk_client::{Handle, OwnedNode};
 
+use super::campaign::Campaign;
+use super::rank::SharedEligibility;
+use super::succession::Succession;
 use super::{ElectionOptions, LeaderGuard};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::guard::held_nodes::HeldNodes;
 use crate::guard::lock_metrics::record_lock_times;
 use crate::handler::{
     GuardedHandler, HandlerGuard, JobError, RestartPolicy, Shutdown, WorkEnd, WorkKind,
     release_after_handler,
 };
-use crate::layout::LockKind;
-use crate::lock::lock_queue::LockQueue;
+use crate::layout::{LockKind, RecipeKind};
+use crate::lock::lock_queue::{LockQueue, Participant};
 use crate::resource::Resource;
-use crate::support::attempts::TaskBackoff;
+use crate::support::attempts::{RetryExt, TaskBackoff, wait_for_close};
 use crate::support::clock::now;
+use crate::support::task::run_beside_session;
 
 /// The znodes and the options with which one candidate takes part in an election.
 #[derive(Debug, Clone)]
 pub(super) struct Candidacy {
     pub(super) lock_queue: LockQueue,
-    kind: LockKind,
+    pub(super) kind: LockKind,
+    pub(super) eligibility: SharedEligibility,
+    /// The election inside of another recipe has no handovers.
+    pub(super) has_handovers: bool,
+    pub(super) watchdog: Option<Duration>,
     cooldown: Duration,
-    shutdown_grace: Duration,
+    pub(super) shutdown_grace: Duration,
 }
 
 impl Candidacy {
@@ -46,13 +54,53 @@ impl Candidacy {
         kind: LockKind,
         options: ElectionOptions,
     ) -> Self {
-        let lock_queue = LockQueue::of_lock(zk, path, options.lock.data(id));
+        let lock_queue = LockQueue::new(zk, path, options.lock.data(id));
+        let lock_queue = lock_queue.for_recipe(RecipeKind::Lock);
         Self {
             lock_queue: lock_queue.for_resource(Resource::Leadership),
             kind,
+            eligibility: SharedEligibility::default(),
+            has_handovers: true,
+            watchdog: options.watchdog,
             cooldown: options.cooldown,
             shutdown_grace: options.shutdown_grace,
         }
+    }
+
+    /// Waits until this candidate leads. `node` is the znode of its last term, if that may still
+    /// exist. The campaign calls `on_queued` each time that it has joined the queue.
+    pub(super) async fn win(
+        &self,
+        mut node: Option<OwnedNode>,
+        on_queued: impl Fn() + Clone + Send + Sync + 'static,
+    ) -> Result<HeldNodes> {
+        let mut start_campaign = || {
+            let campaign = Campaign::new(self.clone()).win(node.take(), on_queued.clone());
+            // The box hides the type, whose depth counts against the caller's `recursion_limit`.
+            campaign.instrument(self.lock_queue.tracing_span()).boxed()
+        };
+        let won = async {
+            if self.watchdog.is_none() {
+                return start_campaign().await;
+            }
+            loop {
+                // A candidate that hangs while it waits must begin its term, so that it loses it.
+                let held = run_beside_session(&self.lock_queue.zk, start_campaign()).await?;
+                if held.term().is_held() {
+                    return Ok(held);
+                }
+            }
+        };
+        record_lock_times("leader", won).await
+    }
+
+    /// Returns all candidates in order, after all finished writes.
+    pub(super) async fn participants(&self) -> Result<Vec<Participant>> {
+        let queue = &self.lock_queue;
+        let names = queue.list_synced_children().await?;
+        let zk = queue.zk.retrying();
+        let succession = Succession::read_election(&zk, &queue.directory, names).await?;
+        Ok(succession.into_participants())
     }
 
     /// Takes part in the election until `signal` completes, or until the client is closed.
@@ -98,7 +146,7 @@ impl Candidacy {
         }
         let mut backoff = TaskBackoff::new(&lock_queue.zk, &lock_queue.directory);
         loop {
-            match record_lock_times("leader", lock_queue.acquire(self.kind)).await {
+            match self.win(None, || {}).await {
                 Ok(held) => return Ok(LeaderGuard(held)),
                 Err(error) => backoff.wait_after(error).await?,
             }
@@ -106,22 +154,14 @@ impl Candidacy {
     }
 }
 
-/// Waits until the handle gets no further session.
-async fn wait_for_close(zk: &Handle) -> Error {
-    loop {
-        match zk.live_session().await {
-            Ok(session) => _ = session.ended().await,
-            Err(error) => return error.into(),
-        }
-    }
-}
-
 impl HandlerGuard for LeaderGuard {
+    type Held = HeldNodes;
+
     fn tracing_span(&self) -> Span {
         info_span!(target: "zk_recipes", "leader", zk.path = self.path(), zk.token = %self.token())
     }
 
-    fn take_nodes(&mut self) -> HeldNodes {
+    fn take_held(&mut self) -> HeldNodes {
         self.0.take_nodes()
     }
 }

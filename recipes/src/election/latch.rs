@@ -2,37 +2,20 @@
 //!
 //! An election is a lock: the candidates wait in a [`LockQueue`], and the holder leads. So the end
 //! of a leader wakes only its successor.
-//!
-//! For [`Roles`], a task campaigns again after each term. A leader that has lost its term may still
-//! have its session and its znode. The task then waits with that znode, so a short outage does not
-//! move the leadership.
 
-use std::convert::Infallible;
-use std::fmt;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::future::OptionFuture;
-use futures::stream::BoxStream;
-use futures::{Stream, StreamExt, stream};
-use sync_wrapper::SyncWrapper;
-use tokio::sync::{Notify, watch};
-use tokio_util::task::AbortOnDropHandle;
-use tracing::Instrument;
 use zk_client::{AsHandle, ErrorKind, IntoData, Outcome};
 
-use super::ElectionOptions;
+use super::campaign::Campaign;
 use super::candidacy::Candidacy;
-use crate::error::{Error, LossReason, Result};
+use super::{ElectionOptions, Roles};
+use crate::error::{Error, Result};
 use crate::guard::guard;
-use crate::guard::lock_metrics::record_lock_times;
-use crate::guard::term::Term;
 use crate::handler::JobError;
 use crate::layout::{LockKind, RecipeKind};
-use crate::lock::lock_queue::{LockQueue, LockWaiter, Participant};
-use crate::support::attempts::{RetryExt, TaskBackoff, wait_or_try_once};
+use crate::lock::lock_queue::Participant;
+use crate::support::attempts::{RetryExt, wait_or_try_once, while_connected};
 
 /// A candidate in a leader election. Each candidate creates an ephemeral sequential znode in a
 /// directory, and the candidate with the oldest znode leads. The data of the znode is the
@@ -59,11 +42,13 @@ use crate::support::attempts::{RetryExt, TaskBackoff, wait_or_try_once};
 ///
 /// # Guarantees
 /// An election is a lock, and has the guarantees of a [`Mutex`](crate::Mutex). There is one leader
-/// at a time, and the candidates lead in the order in which they came.
+/// at a time. The candidates lead in the order in which they came, unless [ranks](Self::set_rank)
+/// or a [handover](crate::LeaderView::hand_over) decide otherwise.
 ///
 /// # Failures
-/// If the connection is lost, the leader leads until [`valid_until`](Term::valid_until). If it
-/// reconnects later and its session has survived, the three calls differ:
+/// If the connection is lost, the leader leads until
+/// [`valid_until`](crate::Term::valid_until). If it reconnects later and its session has survived,
+/// the three calls differ:
 ///
 /// - `run` campaigns again with a new znode, and so with a new token.
 /// - `roles` leads again with the same token.
@@ -74,11 +59,12 @@ use crate::support::attempts::{RetryExt, TaskBackoff, wait_or_try_once};
 ///
 /// After a release, the next candidate leads within a round trip or two. After a crash, it leads
 /// when the servers end the session: after the session timeout, or sooner with a [disconnect
-/// timeout](Term#with-a-disconnect-timeout).
+/// timeout](crate::Term#with-a-disconnect-timeout).
 ///
 /// # Znodes
 /// ```text
 /// <path>/_c_<uuid>-latch-<sequence>    ephemeral; its data is the candidate's id
+/// <parent>/.zk-election-<name>/...     ephemeral; only with ranks, and during a handover
 /// ```
 ///
 /// # Compatibility
@@ -88,16 +74,6 @@ use crate::support::attempts::{RetryExt, TaskBackoff, wait_or_try_once};
 #[derive(Debug, Clone)]
 pub struct LeaderLatch {
     candidacy: Candidacy,
-}
-
-/// The role of a candidate in an election.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum Role {
-    /// The candidate does not lead.
-    Follower,
-    /// The candidate leads until [`Term::lost`] returns.
-    Leader(Term),
 }
 
 impl LeaderLatch {
@@ -123,7 +99,29 @@ impl LeaderLatch {
     /// Declares that this is the election of another recipe, whose path is its parent.
     pub(crate) fn for_recipe(mut self, recipe: RecipeKind) -> Self {
         self.candidacy.lock_queue = self.candidacy.lock_queue.for_recipe(recipe);
+        self.candidacy.has_handovers = false;
         self
+    }
+
+    /// Sets the rank of this candidate and of its clones, such as a priority or its position in a
+    /// log. `None` makes it ineligible, so it leaves the queue until it has a rank again. The
+    /// client publishes the rank in the background, while the candidate waits or leads.
+    ///
+    /// When the leadership is free, the candidate with the highest published rank gets it. Among
+    /// equal ranks, the first in the queue wins. The candidates before it queue again. A rank never
+    /// removes a leader, and neither does `None`.
+    ///
+    /// A candidate that has never had a rank leads in its turn, as do those of Curator and kazoo.
+    /// So call this before you campaign. If the best candidate has died, the others wait until its
+    /// session has ended.
+    ///
+    /// # Cost
+    /// A rank costs a znode beside the election, so the client must be able to create children of
+    /// the election's parent. The candidates must be able to read and write each other's znodes.
+    /// Each change costs one write, and changes during a write share the next one. When the
+    /// leadership is free, the first candidate reads all candidates and ranks.
+    pub fn set_rank(&self, rank: Option<u64>) {
+        self.candidacy.eligibility.set_rank(rank);
     }
 
     /// Takes part in the election until the future `shutdown` completes, and runs `handler` each
@@ -136,13 +134,15 @@ impl LeaderLatch {
     /// | returns an error, or panics | logs it, and campaigns after a backoff of 50 ms to 10 s |
     /// | returns [`JobError::retry_after`] or [`JobError::snooze`] | campaigns after that delay |
     /// | loses the leadership, or releases its guard | drops the handler, and acts as for `Ok` |
+    /// | misses its [watchdog](crate::Term::watchdog) | drops it, and acts as for an error |
     ///
     /// With a [`cooldown`](ElectionOptions::cooldown), the candidate waits at least that long in
     /// each of these cases. A delay of the handler counts as at least 50 ms.
     ///
-    /// After the shutdown has begun, the handler can await [`stopping`](Term::stopping), and gets
-    /// its [grace](ElectionOptions::shutdown_grace). This call returns at most 3 s after that,
-    /// even without a connection. It waits longer only for a handler that blocks its thread.
+    /// In a shutdown or a handover, the handler can await [`stopping`](crate::Term::stopping), and
+    /// gets its [grace](ElectionOptions::shutdown_grace). In a shutdown, this call returns at most
+    /// 3 s after that, even without a connection. It waits longer only for a handler that blocks
+    /// its thread.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for an invalid path. [`Error::Client`] if the client is closed.
@@ -169,12 +169,10 @@ impl LeaderLatch {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn campaign(&self) -> Result<LeaderGuard> {
-        let lock_queue = &self.candidacy.lock_queue;
-        let acquired = record_lock_times("leader", lock_queue.acquire(LockKind::Latch));
-        acquired.await.map(LeaderGuard)
+        self.candidacy.win(None, || {}).await.map(LeaderGuard)
     }
 
-    /// Becomes the leader if there are no other candidates. Otherwise returns `None`.
+    /// Becomes the leader if it is eligible and no candidate comes first. Otherwise returns `None`.
     ///
     /// # Errors
     /// [`Error::NotConnected`] without a connection. Otherwise as
@@ -183,8 +181,8 @@ impl LeaderLatch {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn try_campaign(&self) -> Result<Option<LeaderGuard>> {
-        let lock_queue = &self.candidacy.lock_queue;
-        let acquired = lock_queue.try_acquire(LockKind::Latch).await?;
+        let attempt = Box::pin(Campaign::new(self.candidacy.clone()).try_win());
+        let acquired = while_connected(&self.candidacy.lock_queue.zk, attempt).await?;
         Ok(acquired.map(|acquired| LeaderGuard(acquired.start_hold_timer("leader"))))
     }
 
@@ -214,234 +212,19 @@ impl LeaderLatch {
     /// and nobody does the leader's work until the caller reads the next role.
     ///
     /// If a leader loses its connection but not its session, it keeps its znode. When the servers
-    /// confirm the session, the candidate leads again with the same token.
+    /// confirm the session, the candidate leads again with the same token. After the loss of a term
+    /// with a [watchdog](crate::Term::watchdog), it leaves the queue until you read its role.
     pub fn roles(&self) -> Roles {
-        let (sender, mut status) = watch::channel(CandidateStatus::Follower);
-        let release = Arc::new(Notify::new());
-        let lock_queue = self.candidacy.lock_queue.clone();
-        let released = Arc::clone(&release);
-        let runtime = self.candidacy.lock_queue.zk.recipe_runtime();
-        let task = runtime.spawn(async move {
-            let mut backoff = TaskBackoff::new(&lock_queue.zk, &lock_queue.directory);
-            loop {
-                let Err(error) = run_candidate(&lock_queue, &sender, &released).await;
-                sender.send_replace(CandidateStatus::Failed(error.clone()));
-                let waited = backoff.wait_after(error).await;
-                if waited.is_err() {
-                    return;
-                }
-            }
-        });
-
-        let current = status.clone();
-        status.mark_changed();
-        let reader = RoleReader {
-            status,
-            term: None,
-            has_reported_end: false,
-        };
-        let changes = stream::unfold(reader, |mut reader| async move {
-            let role = reader.next_role().await?;
-            Some((role, reader))
-        });
-        Roles {
-            changes: SyncWrapper::new(changes.boxed()),
-            current,
-            release,
-            _task: AbortOnDropHandle::new(task),
-        }
+        Roles::start(self.candidacy.clone())
     }
 
-    /// Returns all candidates in order. The first one leads. This reads the znode of each
-    /// candidate.
+    /// Returns all eligible candidates in order, with their ranks. The first one leads if it
+    /// [is the holder](Participant::is_holder). This reads the znodes of each candidate.
     ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn participants(&self) -> Result<Vec<Participant>> {
-        self.candidacy.lock_queue.participants().await
-    }
-}
-
-/// The role that the task publishes.
-#[derive(Debug)]
-enum CandidateStatus {
-    Follower,
-    Leader {
-        term: Term,
-        /// Keeps the session open if the runtime ends before the [`Roles`] are dropped.
-        _lease: zk_client::Lease,
-    },
-    Failed(Error),
-}
-
-/// Reports a loss if the runtime drops the task of a leader whose [`Roles`] still exist. The term
-/// would otherwise end as released, which does not wake [`Term::lost`].
-struct StopTermOnDrop<'a> {
-    term: Term,
-    status: &'a watch::Sender<CandidateStatus>,
-}
-
-impl Drop for StopTermOnDrop<'_> {
-    fn drop(&mut self) {
-        if !self.status.is_closed() {
-            self.term.end(LossReason::Stopped);
-        }
-    }
-}
-
-impl CandidateStatus {
-    fn role(&self) -> Result<Role> {
-        match self {
-            Self::Leader { term, .. } if term.is_held() => Ok(Role::Leader(term.observe())),
-            Self::Leader { .. } | Self::Follower => Ok(Role::Follower),
-            Self::Failed(error) => Err(error.clone()),
-        }
-    }
-}
-
-/// Reads the roles that the task publishes. It watches the end of a term itself, because the thread
-/// of the task can be blocked.
-struct RoleReader {
-    status: watch::Receiver<CandidateStatus>,
-    /// The term of the last returned role.
-    term: Option<Term>,
-    /// Whether the reader has returned [`Role::Follower`] before the task has published it.
-    has_reported_end: bool,
-}
-
-impl RoleReader {
-    async fn next_role(&mut self) -> Option<Result<Role>> {
-        let term = self.term.take();
-        loop {
-            tokio::select! {
-                biased;
-                changed = self.status.changed() => changed.ok()?,
-                Some(_) = OptionFuture::from(term.as_ref().map(Term::ended)) => {
-                    self.has_reported_end = true;
-                    return Some(Ok(Role::Follower));
-                }
-            }
-            let role = self.status.borrow_and_update().role();
-            let has_reported_end = std::mem::take(&mut self.has_reported_end);
-            match &role {
-                Ok(Role::Follower) if has_reported_end => continue,
-                Ok(Role::Leader(term)) => self.term = Some(term.observe()),
-                Ok(Role::Follower) | Err(_) => {}
-            }
-            return Some(role);
-        }
-    }
-}
-
-/// Campaigns, leads and campaigns again, until a request fails.
-async fn run_candidate(
-    lock_queue: &LockQueue,
-    status: &watch::Sender<CandidateStatus>,
-    release: &Notify,
-) -> Result<Infallible> {
-    // The znode of the last term, if it may still exist.
-    let mut node = None;
-    loop {
-        let acquiring = async {
-            loop {
-                let waiter = match node.take() {
-                    Some(node) => LockWaiter::new(lock_queue, node),
-                    None => lock_queue.enqueue(LockKind::Latch).await?,
-                };
-                if matches!(*status.borrow(), CandidateStatus::Failed(_)) {
-                    status.send_replace(CandidateStatus::Follower);
-                }
-                if let Some(leading) = waiter.acquire().await? {
-                    return Ok(leading);
-                }
-            }
-        };
-        let acquiring = acquiring.instrument(lock_queue.tracing_span());
-        let leading = record_lock_times("leader", acquiring).await?;
-
-        let _stop = StopTermOnDrop {
-            term: leading.term().observe(),
-            status,
-        };
-        // Listen only from now on, so that an earlier call of `Roles::release` does not end this
-        // term.
-        let released = release.notified();
-        status.send_replace(CandidateStatus::Leader {
-            term: leading.term().observe(),
-            _lease: leading.session().lease(),
-        });
-        tokio::select! {
-            // If a release and a loss come together, the release wins, so the znode is not reused.
-            biased;
-            () = released => {
-                status.send_replace(CandidateStatus::Follower);
-                leading.release().await?;
-            }
-            _ = leading.term().lost() => {
-                status.send_replace(CandidateStatus::Follower);
-                node = leading.into_reusable_nodes().next();
-            }
-        }
-    }
-}
-
-/// The roles of a candidate. As a stream, it begins with the current role and continues with every
-/// change. Several quick changes may appear as one. The stream reports the errors of
-/// [`LeaderLatch::campaign`], and the candidate then retries after a backoff. The stream ends when
-/// the client is closed.
-///
-/// The candidate takes part until you drop this value. Dropping it also ends the work in
-/// [`Term::run`].
-#[must_use = "a candidate takes part until this is dropped"]
-pub struct Roles {
-    changes: SyncWrapper<BoxStream<'static, Result<Role>>>,
-    current: watch::Receiver<CandidateStatus>,
-    release: Arc<Notify>,
-    _task: AbortOnDropHandle<()>,
-}
-
-impl Roles {
-    /// Waits for the next role. Returns `None` after the end of the stream.
-    ///
-    /// # Cancel safety
-    /// If you drop the future, the next call returns the role.
-    pub async fn next(&mut self) -> Option<Result<Role>> {
-        self.changes.get_mut().next().await
-    }
-
-    /// The current role.
-    ///
-    /// # Errors
-    /// As [`LeaderLatch::campaign`]. The error stays until the candidate takes part again.
-    pub fn current(&self) -> Result<Role> {
-        let role = self.current.borrow().role()?;
-        let has_task_ended = self.current.has_changed().is_err();
-        if has_task_ended {
-            return Err(Error::Stopped);
-        }
-        Ok(role)
-    }
-
-    /// Gives up the leadership in the background. The candidate then queues behind the other
-    /// candidates. If the candidate does not lead, this has no effect.
-    pub fn release(&self) {
-        self.release.notify_waiters();
-    }
-}
-
-impl Stream for Roles {
-    type Item = Result<Role>;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.changes.get_mut().poll_next_unpin(context)
-    }
-}
-
-impl fmt::Debug for Roles {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Roles")
-            .field(&*self.current.borrow())
-            .finish()
+        self.candidacy.participants().await
     }
 }
 

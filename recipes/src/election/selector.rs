@@ -66,6 +66,12 @@ impl LeaderSelector {
         Self { candidacy }
     }
 
+    /// Sets the rank of this candidate. See
+    /// [`LeaderLatch::set_rank`](crate::LeaderLatch::set_rank).
+    pub fn set_rank(&self, rank: Option<u64>) {
+        self.candidacy.eligibility.set_rank(rank);
+    }
+
     /// Takes part in the election until the future `shutdown` completes, and runs `handler` each
     /// time that this candidate leads. See [`LeaderLatch::run`](crate::LeaderLatch::run).
     ///
@@ -85,12 +91,12 @@ impl LeaderSelector {
         self.candidacy.run(shutdown, handler).await
     }
 
-    /// Returns all candidates in order. The first one leads. This reads the znode of each
-    /// candidate.
+    /// Returns all eligible candidates in order, with their ranks. The first one leads if it
+    /// [is the holder](Participant::is_holder). This reads the znodes of each candidate.
     ///
     /// # Errors
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn participants(&self) -> Result<Vec<Participant>> {
-        self.candidacy.lock_queue.participants().await
+        self.candidacy.participants().await
     }
 }

@@ -2,19 +2,26 @@
 //!
 //! The view lists the oldest candidates, and reads and watches only the first one. A new candidate
 //! always joins at the end, so the leader changes only when that znode changes. Without candidates,
-//! the view watches the directory instead.
+//! the view watches the directory instead. For a lease, it watches the record.
 
+use std::time::Duration;
+
+use futures::future::select_all;
 use futures::stream;
 use zk_client::{AsHandle, Handle, OneShot};
 
+use super::handover::Handover;
+use super::succession::refuse_counted_lease;
 use crate::error::Result;
-use crate::layout::{ContenderQueue, child_path};
+use crate::layout::{CandidateKind, ContenderQueue, LEASE_HOLDER, StoredLease, child_path};
 use crate::lock::lock_queue::{Participant, foreign_contender, sort_contenders};
 use crate::support::attempts::{RetryExt, TaskBackoff, wait_for_event};
+use crate::support::clock::wall_clock_now;
 use crate::support::stale_reads::read_after_sync;
 use crate::support::stream::named_stream;
 
-/// Shows which client leads or holds a lock. The view creates no znode.
+/// Shows which client leads, or holds a lock or a lease. An operator can also
+/// [hand the leadership over](Self::hand_over). Only that call creates a znode.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -26,13 +33,17 @@ use crate::support::stream::named_stream;
 /// ```
 ///
 /// It works with a [`LeaderLatch`](crate::LeaderLatch), a
-/// [`LeaderSelector`](crate::LeaderSelector), and the elections of Curator and kazoo. [The
+/// [`LeaderSelector`](crate::LeaderSelector), a [`TimeLease`](crate::TimeLease) without a count,
+/// and the elections of Curator and kazoo. [The
 /// guide](crate::guide::elections#find-the-leader) has an example.
 ///
 /// # Guarantees
 /// The view can show a leader that has just lost its leadership.
 /// After a crash and a restart, it can show your own id from the previous process. Only a guard
 /// proves that you lead.
+///
+/// The view never shows a candidate that may still yield to a better rank. It shows the holder of a
+/// lease until the end in its record, by the clock of this machine.
 ///
 /// # Failures
 /// Without a connection, the stream of [`leaders`](Self::leaders) waits. It continues after the
@@ -69,6 +80,7 @@ impl LeaderView {
     /// # Errors
     /// The errors of [`zk_client::Handle::children`] and [`zk_client::Handle::get`]. If the
     /// directory does not exist, the result is `None`.
+    /// [`Error::InvalidArgument`](crate::Error::InvalidArgument) for a lease with a count.
     pub async fn get(&self) -> Result<Option<Participant>> {
         let (leader, _watch) = self.read_leader(true).await?;
         Ok(leader)
@@ -90,19 +102,80 @@ impl LeaderView {
         }))
     }
 
-    /// Returns the leader, and a watch that ends when another client leads. The watch can also end
-    /// earlier.
-    async fn read_leader(&self, needs_sync: bool) -> Result<(Option<Participant>, OneShot)> {
+    /// Requests that the leader steps down for the candidate with the id `to`, and returns the new
+    /// leader. With `None`, the best of the other candidates follows. If the named candidate leads
+    /// already, this only returns it.
+    ///
+    /// ```
+    /// # use {std::{future::pending, time::Duration}, zk_recipes::*};
+    /// # zk_testkit::run_example(async |zk, _| {
+    /// # for (count, id) in [(1, "host-1"), (2, "host-2")] {
+    /// #     let latch = LeaderLatch::new(&zk, "/election", id);
+    /// #     let candidate = latch.clone();
+    /// #     tokio::spawn(async move { candidate.run(pending::<()>(), |_| pending()).await });
+    /// #     while latch.participants().await?.len() < count {}
+    /// # }
+    /// let election = LeaderView::new(&zk, "/election");
+    /// let leader = election.hand_over(Some("host-2"), Duration::from_secs(10)).await?;
+    /// assert_eq!(leader.id, "host-2");
+    /// # Ok(()) });
+    /// ```
+    ///
+    /// The leader has `timeout` to accept. Its handler then gets
+    /// [`stopping`](crate::Term::stopping) and its grace, and the successor begins only after the
+    /// handler has ended. The call waits for that grace, and for `timeout` again. A candidate that
+    /// has died counts as present until its session has ended.
+    ///
+    /// The caller needs the permissions of a candidate [with a rank](crate::LeaderLatch::set_rank).
+    ///
+    /// # Errors
+    /// [`Error::Handover`](crate::Error::Handover) if the leadership has not moved as requested.
+    /// [`Error::NotConnected`](crate::Error::NotConnected) if no server answers in time. If the
+    /// connection is lost after the request was sent, the call waits until it can withdraw it, or
+    /// until the session has ended. Only after an error with an unknown
+    /// [outcome](crate::Error::outcome) can the leader still step down.
+    ///
+    /// # Cancel safety
+    /// If you drop the future, the client withdraws the request. The leader may have accepted it.
+    pub async fn hand_over(&self, to: Option<&str>, timeout: Duration) -> Result<Participant> {
+        let handover = Handover {
+            zk: self.zk.until_answered(),
+            path: &self.directory,
+            to,
+            timeout,
+        };
+        Box::pin(handover.run()).await
+    }
+
+    /// Returns the leader, and the events after which another client may lead.
+    async fn read_leader(&self, needs_sync: bool) -> Result<(Option<Participant>, LeaderChange)> {
         let zk = &self.zk;
         let directory = &self.directory;
         // The loop repeats if the directory changes between the requests.
         loop {
+            let mut change = LeaderChange::default();
             let Some(names) = self.list_first_candidates(needs_sync).await? else {
                 match zk.exists(directory).watched().await? {
-                    (None, watch) => return Ok((None, watch)),
+                    (None, watch) => return Ok((None, change.or(watch))),
                     _ => continue,
                 }
             };
+
+            let has_lease = |names: &[String]| names.iter().any(|name| name == LEASE_HOLDER);
+            if has_lease(&names) {
+                let path = child_path(directory, LEASE_HOLDER);
+                let Some((node, watch)) = zk.get(&path).watched().optional().await? else {
+                    continue;
+                };
+                change = change.or(watch);
+                let time = wall_clock_now();
+                // A lock can use a path whose lease has ended.
+                let lease = StoredLease::parse(path, &node, false);
+                if let Some(lease) = lease.filter(|lease| lease.is_held_at(time)) {
+                    change.delay = lease.end.duration_since(time).ok();
+                    return Ok((Participant::of_lease(&lease, time), change));
+                }
+            }
 
             let candidates = sort_contenders(zk, directory, &names).await?;
             if let Some(first) = candidates.first() {
@@ -111,12 +184,15 @@ impl LeaderView {
                     if node.stat.ephemeral_owner == 0 {
                         return Err(foreign_contender(&path));
                     }
-                    return Ok((Some(Participant::new(path, node, true)), watch));
+                    let leads = !CandidateKind::is_undecided(&path, &node.stat);
+                    let leader = leads.then(|| Participant::new(path, node, true));
+                    return Ok((leader, change.or(watch)));
                 }
             } else if let Some((list, watch)) = zk.children(directory).watched().optional().await? {
                 let queue = sort_contenders(zk, directory, &list.names).await?;
-                if queue.first().is_none() {
-                    return Ok((None, watch));
+                if queue.first().is_none() && has_lease(&list.names) == has_lease(&names) {
+                    refuse_counted_lease(zk, directory, &list.names).await?;
+                    return Ok((None, change.or(watch)));
                 }
             }
         }
@@ -150,14 +226,34 @@ impl LeaderView {
 
 const OLDEST_CHILDREN_MAX: u32 = 8;
 
+/// The events after which the view must read again.
+#[derive(Default)]
+struct LeaderChange {
+    watches: Vec<OneShot>,
+    /// The time until the end of a lease.
+    delay: Option<Duration>,
+}
+
+impl LeaderChange {
+    fn or(mut self, watch: OneShot) -> Self {
+        self.watches.push(watch);
+        self
+    }
+
+    async fn wait(self) {
+        let event = wait_for_event(select_all(self.watches));
+        let _event_or_end = tokio::time::timeout(self.delay.unwrap_or(Duration::MAX), event).await;
+    }
+}
+
 /// The state of [`Leaders`].
 struct LeaderWatch {
     view: LeaderView,
     backoff: TaskBackoff,
     /// The last item of the stream.
     reported: Option<Result<Option<Participant>>>,
-    /// The watch of the last read.
-    change: Option<OneShot>,
+    /// The watches of the last read.
+    change: Option<LeaderChange>,
 }
 
 impl LeaderWatch {
@@ -169,7 +265,7 @@ impl LeaderWatch {
                 self.backoff.wait_after(error.clone()).await.ok()?;
             }
             if let Some(change) = self.change.take() {
-                wait_for_event(change).await;
+                change.wait().await;
             }
 
             let leader = match self.view.read_leader(self.reported.is_none()).await {

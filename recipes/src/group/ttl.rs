@@ -19,7 +19,7 @@ use zk_proto::{EphemeralOwner, ErrorCode, TTL_MS_MAX};
 
 use super::PersistentNode;
 use crate::error::{Error, Result};
-use crate::guard::term::FixedDeadline;
+use crate::guard::node_term::FixedDeadline;
 use crate::layout::{TTL_CHILD, child_path, is_ttl_child};
 use crate::support::arguments::{check_deletable_path, invalid_argument};
 use crate::support::attempts::{Attempt, RetryExt, TaskBackoff, repeat};

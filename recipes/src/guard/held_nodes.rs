@@ -15,7 +15,9 @@ use zk_client::{Lease, OwnedNode, SessionRef, Txn, WatchEvent};
 use crate::error::{LossReason, Result};
 use crate::fencing_token::FencingToken;
 use crate::guard::lock_metrics::HoldTimer;
-use crate::guard::term::{EndTermOnDrop, LossPolicy, NodeTerm, Term};
+use crate::guard::node_term::{EndTermOnDrop, NodeTerm};
+use crate::guard::term::{LossPolicy, Term};
+use crate::guard::watchdog::has_fired;
 use crate::layout::Contender;
 use crate::resource::Resource;
 use crate::support::attempts::{RetryExt, wait_for_disconnect, wait_for_event};
@@ -78,6 +80,7 @@ impl HeldNodes {
         let span = debug_span!(
             target: "zk_recipes", "term", zk.path = node.path(), zk.token = %token,
         );
+        let node_term = node_term.with_node_key(node.recipe_key());
         let node_term = Arc::new(node_term.with_span(span.clone()));
 
         // A runtime that shuts down drops the task. A term must not continue without it.
@@ -190,8 +193,10 @@ impl HeldNodes {
     pub(crate) fn into_reusable_nodes(self) -> impl Iterator<Item = OwnedNode> {
         use LossReason::{LeaseExpired, Recalled, Suspended};
         let reason = self.term.loss().map(|lost| lost.reason);
+        // This stops a watchdog, which would otherwise delete the znodes in their next term.
+        self.term.end(LossReason::Released);
         let nodes = match reason {
-            Some(Suspended | LeaseExpired | Recalled) => self.nodes,
+            Some(Suspended | LeaseExpired | Recalled) if !has_fired(&self.term) => self.nodes,
             _ => Vec::new(),
         };
         nodes.into_iter().map(|held| held.node)
@@ -213,6 +218,12 @@ impl HeldNode {
     }
 }
 
+impl AsRef<Term> for HeldNodes {
+    fn as_ref(&self) -> &Term {
+        &self.term
+    }
+}
+
 /// Deletes a znode and waits until it is gone.
 pub(crate) fn delete_owned_node(node: OwnedNode) -> impl Future<Output = Result<()>> {
     let session = node.session().clone();
@@ -230,7 +241,7 @@ async fn end_term_on_loss(watched: EndTermOnDrop, session: SessionRef) {
         tokio::time::sleep(WATCH_DELAY).await;
         node_term.ensure_timer();
         // This is a large future, which a short term does not need.
-        Box::pin(wait_for_node_deletion(&session, &node_term.path)).await
+        Box::pin(wait_for_node_deletion(&session, node_term)).await
     };
     let needs_connection = node_term.policy() == LossPolicy::OnSuspend;
     let reason = tokio::select! {
@@ -243,18 +254,17 @@ async fn end_term_on_loss(watched: EndTermOnDrop, session: SessionRef) {
 }
 
 /// Waits until the holder's znode is gone.
-async fn wait_for_node_deletion(session: &SessionRef, path: &str) -> LossReason {
+async fn wait_for_node_deletion(session: &SessionRef, node_term: &NodeTerm) -> LossReason {
     let zk = session.until_answered();
     loop {
-        match zk.exists(path).watched().await {
-            Ok((stat, _)) if stat.map(|stat| stat.ephemeral_owner) != Some(session.id().0) => {
-                return LossReason::Removed;
-            }
-            Ok((_, watch)) => {
+        match zk.exists(&node_term.path).watched().await {
+            Ok((Some(stat), watch)) if stat.ephemeral_owner == session.id().0 => {
+                node_term.on_version(stat.version);
                 if let Some(Ok(WatchEvent::Deleted { .. })) = wait_for_event(watch).await {
                     return LossReason::Removed;
                 }
             }
+            Ok(_) => return LossReason::Removed,
             Err(error) => match session.end() {
                 Some(end) => return LossReason::SessionEnded(end),
                 None => return LossReason::WatchFailed(error),

@@ -2,7 +2,9 @@
 
 pub(crate) mod held_nodes;
 pub(crate) mod lock_metrics;
+pub(crate) mod node_term;
 pub(crate) mod term;
+mod watchdog;
 
 use std::ops::Deref;
 

@@ -2,44 +2,29 @@
 //!
 //! A term has one part for each znode on which it depends, and ends with the first part that ends.
 //! A term that has ended never begins again.
-//!
-//! Each part has a timer, which ends the part when `valid_until` passes or the session ends. The
-//! timer runs on a thread that never logs, because a log call that blocks would delay the end, and
-//! there would be two holders. After a pause of the process, the holder's work could run before the
-//! timer. So each query also compares the clock with the validity of the session, and ends the part
-//! itself.
-//!
-//! Starting and stopping a timer each wake that thread, which is wasted on the many locks that are
-//! released within milliseconds. So the timer starts only when a task waits for the end of the
-//! term, or when the part has lasted for a while.
 
 use std::future::{pending, poll_fn};
 use std::iter;
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Once, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::future::{FutureExt, select_all};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::{Span, info, warn};
-use zk_client::ops::TxnOp;
-use zk_client::{ErrorKind, Outcome, SessionEnd, SessionRef, Txn, TxnResult};
+use tracing::Span;
+use zk_client::{ErrorKind, Outcome, SessionRef, Txn, TxnResult};
 use zk_proto::path::parent_of;
 
+use super::node_term::NodeTerm;
+use super::watchdog::set_deadline;
 use crate::error::{Error, LossReason, Lost, Result};
 use crate::fencing_token::FencingToken;
-use crate::guard::lock_metrics;
-use crate::layout::REVOKE_REQUEST;
-use crate::resource::Resource;
 use crate::support::arguments::DURATION_MAX;
-use crate::support::attempts::RetryExt;
-use crate::support::clock::{now, wall_clock_now};
+use crate::support::clock::now;
 
 /// Determines when a holder without a connection has lost the lock.
 /// [`LockOptions::loss`](crate::LockOptions::loss) sets it.
@@ -103,7 +88,7 @@ pub enum LossPolicy {
 }
 
 /// The time during which a client holds something: a lock, a leadership, a permit or another
-/// [`Resource`]. All guards dereference to their term.
+/// [`Resource`](crate::Resource). All guards dereference to their term.
 ///
 /// `Term` is not `Clone`, because cloning a guard by accident would return a term that does not
 /// keep the lock. Use [`observe`](Self::observe) to get another value.
@@ -131,6 +116,7 @@ pub enum LossPolicy {
 ///   survives.
 /// - Another client deletes the holder's znode.
 /// - The client can no longer watch that znode.
+/// - The holder misses the deadline of its [`watchdog`](Self::watchdog).
 ///
 /// The time in which the machine is suspended counts too. But a paused process notices a loss too
 /// late, and a hypervisor can stop all clocks of a virtual machine. Only a fence protects you in
@@ -187,41 +173,6 @@ pub struct Term {
     ended: Arc<OnceLock<CancellationToken>>,
 }
 
-/// The part of a term that depends on one znode.
-#[derive(Debug)]
-pub(crate) struct NodeTerm {
-    resource: Resource,
-    pub(crate) path: String,
-    token: FencingToken,
-    policy: LossPolicy,
-    /// An operation that succeeds only while the client holds the znode.
-    fence: TxnOp,
-    /// The end of the term, if it does not depend on the session.
-    fixed_deadline: Option<FixedDeadline>,
-    /// When the timeout of the work ends the term, even if its session is still alive.
-    time_limit: Mutex<Option<Instant>>,
-    timer_start: Once,
-    state: Mutex<TermState>,
-    /// Whether the holder should stop its work. The term continues meanwhile.
-    is_end_planned: AtomicBool,
-    /// Notifies all waiting tasks when the state changes, or when the end is planned.
-    changed: Notify,
-    /// The cancellation tokens of the terms that depend on this part.
-    dependents: Mutex<Vec<CancellationToken>>,
-    /// The span in which a loss is logged. `None` after the end.
-    span: Mutex<Option<Span>>,
-}
-
-#[derive(Debug)]
-enum TermState {
-    Held(SessionRef),
-    /// This variant has no session, so a stored term does not keep a client alive.
-    Ended {
-        reason: LossReason,
-        ended_at: Instant,
-    },
-}
-
 impl Term {
     /// Begins a term. If the term lasts for more than a moment, the caller must [start the
     /// timer](NodeTerm::ensure_timer). Otherwise the log and the metrics would miss a loss while no
@@ -234,7 +185,12 @@ impl Term {
         }
     }
 
-    fn node_terms(&self) -> impl DoubleEndedIterator<Item = &Arc<NodeTerm>> {
+    /// The part of the holder's znode.
+    pub(crate) fn first_part(&self) -> &NodeTerm {
+        &self.first_part
+    }
+
+    pub(super) fn node_terms(&self) -> impl DoubleEndedIterator<Item = &Arc<NodeTerm>> {
         iter::once(&self.first_part).chain(&self.other_parts)
     }
 
@@ -334,9 +290,13 @@ impl Term {
         first_end
     }
 
-    /// Waits until a recipe's `run` asks the handler to stop, because of a graceful shutdown or a
-    /// rebalance. The handler then has the recipe's `shutdown_grace` to finish, and the term stays
-    /// held meanwhile. This also returns when the term has ended.
+    /// Waits until the holder should stop, because of a graceful shutdown, a rebalance or a
+    /// [handover](crate::LeaderView::hand_over). A handler of `run` then has the recipe's
+    /// `shutdown_grace` to finish, and the term stays held meanwhile. This also returns when the
+    /// term has ended.
+    ///
+    /// Outside of `run`, a leader accepts a handover only while it waits here or in
+    /// [`revoked`](Self::revoked). It should then release its guard.
     ///
     /// ```
     /// # use {std::time::Duration, zk_recipes::{JobError, Term}};
@@ -367,7 +327,7 @@ impl Term {
             // Derive the token from that of the session. A closing client cancels that one before
             // it sends the request to close, so tasks stop before the lock is free.
             let mut parts = self.node_terms();
-            let part = parts.find(|part| part.fixed_deadline.is_none());
+            let part = parts.find(|part| !part.is_lease());
             let ended = match part.and_then(|part| part.session()) {
                 Some(session) => session.ended_token(),
                 None => CancellationToken::new(),
@@ -386,8 +346,9 @@ impl Term {
         ended.child_token()
     }
 
-    /// Waits until another client requests a release through `revoke` of a recipe or through
-    /// Curator's `Revoker`. Also returns if the lock is lost or released.
+    /// Waits until another client requests a release through `revoke` of a recipe, a
+    /// [handover](crate::LeaderView::hand_over) or Curator's `Revoker`. Also returns if the lock is
+    /// lost or released. Unlike [`stopping`](Self::stopping), this ignores a shutdown.
     ///
     /// # Cancel safety
     /// Yes.
@@ -396,6 +357,32 @@ impl Term {
             .node_terms()
             .map(|part| part.wait_for_revocation().boxed());
         let _revoked_or_ended = self.run(select_all(revocations)).await;
+    }
+
+    /// Promises to call this again within `timeout`. The session has a thread of its own, so a
+    /// deadlocked holder would otherwise keep the lock for ever. Each call replaces the deadline,
+    /// and sends no request.
+    ///
+    /// ```
+    /// # use {std::time::Duration, zk_recipes::{JobError, Term}};
+    /// async fn compact(leader: &Term) -> Result<(), JobError> {
+    ///     loop {
+    ///         leader.watchdog(Duration::from_secs(90));
+    ///         println!("compacting one file");
+    ///         tokio::time::sleep(Duration::from_secs(60)).await;
+    ///     }
+    /// }
+    /// ```
+    ///
+    /// At the deadline, the term ends with [`LossReason::Stalled`], and the client then deletes the
+    /// holder's znodes, even if all threads of the application are blocked. A holder that wakes up
+    /// can still send a write, so it needs its [fence](FencingToken).
+    ///
+    /// A [`TimeLease`](crate::TimeLease) is no longer renewed. A partition or a task stays assigned
+    /// to its member, and a scheduled job to its instance, while the handler blocks its thread.
+    /// After an upgrade or a downgrade of an [`RwLock`](crate::RwLock), call this again.
+    pub fn watchdog(&self, timeout: Duration) {
+        set_deadline(self, now() + timeout.min(DURATION_MAX));
     }
 
     /// No other client can get the lock before this time. See [`SessionRef::valid_until`]. The time
@@ -454,9 +441,12 @@ impl Term {
     /// [`ErrorKind::NoNode`](zk_client::ErrorKind::NoNode) if the holder's znode no longer exists.
     /// So a former holder cannot write, even if it does not know that it has lost the lock.
     /// [`commit`](Self::commit) also sends the transaction, and reports this as a loss.
+    ///
+    /// The condition of a [`TimeLease`](crate::TimeLease) also fails if a renewal overtakes the
+    /// transaction. `commit` then sends it again.
     pub fn fence(&self, txn: Txn) -> Txn {
         self.node_terms()
-            .fold(txn, |txn, part| txn.op(part.fence.clone()))
+            .fold(txn, |txn, part| txn.op(part.fence().op))
     }
 
     /// Applies a [fenced](Self::fence) transaction [exactly once](Txn::commit_once). After a
@@ -468,35 +458,38 @@ impl Term {
     ///
     /// # Cancel safety
     /// If you drop the future, the transaction may or may not be applied.
-    pub async fn commit(&self, txn: Txn) -> Result<Vec<TxnResult>> {
-        if let Some(lost) = self.end_other_than_recall() {
-            return Err(lost.into());
-        }
+    pub async fn commit(&self, mut txn: Txn) -> Result<Vec<TxnResult>> {
+        loop {
+            if let Some(lost) = self.end_other_than_recall() {
+                return Err(lost.into());
+            }
 
-        // The fences come first, because the servers report only the first operation that fails.
-        let fences = self.node_terms().count();
-        let txn = self
-            .node_terms()
-            .fold(txn, |txn, part| txn.prepend_op(part.fence.clone()));
-        match txn.commit_once().await {
-            Ok(mut results) => Ok(results.split_off(fences)),
-            Err(error) => Err(self.on_commit_error(error).await),
+            // The fences come first, because the servers report only the first failure.
+            let fences = Vec::from_iter(self.node_terms().map(|part| (part, part.fence())));
+            let ops = fences.iter().map(|(_, fence)| fence.op.clone());
+            // Only the fence of a lease can change.
+            let next_txn = self
+                .node_terms()
+                .any(|part| part.is_lease())
+                .then(|| txn.clone());
+            let error = match txn.prepend_ops(ops).commit_once().await {
+                Ok(mut results) => return Ok(results.split_off(fences.len())),
+                Err(error) => error,
+            };
+            let is_conflict = matches!(error.kind(), ErrorKind::NoNode | ErrorKind::BadVersion);
+            let refused = error.txn_index().and_then(|index| fences.get(index));
+            let Some((part, fence)) = refused.filter(|_| is_conflict) else {
+                return Err(self.to_commit_error(error));
+            };
+            if let Some(reason) = part.on_fence_refused(fence).await {
+                return Err(self.loss_of_part(part, reason).into());
+            }
+            txn = next_txn.expect("each other part ends when its fence is refused");
         }
     }
 
-    /// Ends the term if a fence has failed. Returns the error for the caller of `commit`.
-    async fn on_commit_error(&self, error: zk_client::Error) -> Error {
-        // Each fence was prepended, so the transaction has them in reverse order.
-        let refused_part = error
-            .txn_index()
-            .and_then(|index| self.node_terms().rev().nth(index));
-        if let Some(part) = refused_part
-            && matches!(error.kind(), ErrorKind::NoNode | ErrorKind::BadVersion)
-        {
-            part.end(LossReason::Removed);
-            return self.ended().await.into();
-        }
-
+    /// Converts the error of a transaction whose fences have not failed.
+    fn to_commit_error(&self, error: zk_client::Error) -> Error {
         match self.end_other_than_recall() {
             Some(lost) if error.outcome() == Outcome::NotApplied => lost.into(),
             _ => error.without_first_ops(self.node_terms().count()).into(),
@@ -573,9 +566,12 @@ impl Term {
 
     /// Asks the holder to [stop](Self::stopping). A later release is not a failure of its work.
     pub(crate) fn plan_end(&self) {
-        let part = &self.first_part;
-        part.is_end_planned.store(true, Ordering::SeqCst);
-        part.changed.notify_waiters();
+        self.first_part.plan_end();
+    }
+
+    pub(crate) fn has_watchdog(&self) -> bool {
+        let mut parts = self.node_terms();
+        parts.any(|part| part.watchdog.deadline().is_some())
     }
 
     pub(crate) fn is_end_planned(&self) -> bool {
@@ -603,302 +599,6 @@ impl Term {
             }
         }
         None
-    }
-}
-
-impl NodeTerm {
-    pub(crate) fn new(
-        resource: Resource,
-        path: String,
-        token: FencingToken,
-        policy: LossPolicy,
-        session: SessionRef,
-    ) -> Self {
-        if resource == Resource::Leadership {
-            info!(path, %token, "won the leadership");
-            lock_metrics::add_to_gauge(LEADER_GAUGE, parent_of(&path), 1.0);
-        }
-        Self {
-            // The name of the znode is unique, so a check for existence is enough. The data may
-            // have been replaced.
-            fence: session.check(&path).into(),
-            resource,
-            path,
-            token,
-            policy,
-            fixed_deadline: None,
-            time_limit: Mutex::default(),
-            timer_start: Once::new(),
-            state: Mutex::new(TermState::Held(session)),
-            is_end_planned: AtomicBool::new(false),
-            changed: Notify::new(),
-            dependents: Mutex::default(),
-            span: Mutex::default(),
-        }
-    }
-
-    /// Creates a part that ends at a fixed time, even if the session ends earlier or lives longer.
-    pub(crate) fn with_deadline(
-        path: String,
-        token: FencingToken,
-        fence: TxnOp,
-        end: FixedDeadline,
-        session: SessionRef,
-    ) -> Self {
-        Self {
-            fence,
-            fixed_deadline: Some(end),
-            ..Self::new(
-                Resource::Lease,
-                path,
-                token,
-                LossPolicy::LeaseDeadline,
-                session,
-            )
-        }
-    }
-
-    /// Replaces the fence. This is for a znode that outlasts its holder, so that its existence does
-    /// not prove who holds it.
-    pub(crate) fn with_fence(mut self, fence: TxnOp) -> Self {
-        self.fence = fence;
-        self
-    }
-
-    pub(crate) fn with_span(mut self, span: Span) -> Self {
-        self.span = Mutex::new(Some(span));
-        self
-    }
-
-    fn span(&self) -> MutexGuard<'_, Option<Span>> {
-        self.span.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) const fn policy(&self) -> LossPolicy {
-        self.policy
-    }
-
-    fn session(&self) -> Option<SessionRef> {
-        match &*self.state() {
-            TermState::Held(session) => Some(session.clone()),
-            TermState::Ended { .. } => None,
-        }
-    }
-
-    fn valid_until(&self) -> Instant {
-        match &*self.state() {
-            TermState::Held(session) => self.valid_until_in_session(session),
-            TermState::Ended { ended_at, .. } => *ended_at,
-        }
-    }
-
-    fn valid_until_in_session(&self, session: &SessionRef) -> Instant {
-        if let Some(end) = &self.fixed_deadline {
-            return end.earliest_instant();
-        }
-        match *self.time_limit() {
-            Some(limit) => limit.min(session.valid_until()),
-            None => session.valid_until(),
-        }
-    }
-
-    fn time_limit(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.time_limit
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn dependents(&self) -> MutexGuard<'_, Vec<CancellationToken>> {
-        self.dependents
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn state(&self) -> MutexGuard<'_, TermState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Ends the part if its time or its session is over. Returns why it has ended, if it has.
-    fn end_if_expired(&self) -> Option<LossReason> {
-        let is_late = self.policy != LossPolicy::OnExpiry && self.valid_until() <= now();
-        let session_end = self.session().and_then(|session| session.end());
-        let is_time_over = self.time_limit().is_some_and(|limit| limit <= now());
-        match (self.fixed_deadline, session_end) {
-            _ if is_time_over => self.end(LossReason::TimedOut),
-            (Some(_), _) if is_late => self.end(LossReason::TimedOut),
-            (None, Some(end)) => self.end(LossReason::SessionEnded(end)),
-            (None, None) if is_late => self.end(LossReason::LeaseExpired),
-            _ => {}
-        }
-
-        match &*self.state() {
-            TermState::Held(_) => None,
-            TermState::Ended { reason, .. } => Some(reason.clone()),
-        }
-    }
-
-    async fn wait_for_end(self: &Arc<Self>) -> LossReason {
-        self.ensure_timer();
-        loop {
-            let changed = self.changed.notified();
-            if let Some(end) = self.end_if_expired() {
-                return end;
-            }
-            changed.await;
-        }
-    }
-
-    fn is_end_planned(&self) -> bool {
-        self.is_end_planned.load(Ordering::SeqCst)
-    }
-
-    async fn wait_for_planned_end(&self) {
-        loop {
-            let changed = self.changed.notified();
-            if self.is_end_planned() {
-                return;
-            }
-            changed.await;
-        }
-    }
-
-    /// Starts the timer, unless it already runs.
-    pub(crate) fn ensure_timer(self: &Arc<Self>) {
-        self.timer_start.call_once(|| self.start_timer());
-    }
-
-    fn start_timer(self: &Arc<Self>) {
-        let Some(session) = self.session() else {
-            return;
-        };
-        // A runtime that shuts down drops the timer. A part must not continue without one.
-        let timed = EndTermOnDrop {
-            node_term: Arc::clone(self),
-            reason: LossReason::Stopped,
-        };
-        let runtime = session.deadline_runtime().clone();
-        runtime.spawn(async move { timed.node_term.run_timer(&session).await });
-    }
-
-    async fn run_timer(&self, session: &SessionRef) {
-        let has_deadline = self.policy != LossPolicy::OnExpiry;
-        loop {
-            let (changed, shortened) = (self.changed.notified(), session.validity_shortened());
-            let end = self.end_if_expired();
-            if end.is_some() {
-                return;
-            }
-            tokio::select! {
-                biased;
-                () = changed => {}
-                () = shortened => {}
-                () = tokio::time::sleep_until(self.valid_until()), if has_deadline => {}
-            }
-        }
-    }
-
-    /// Waits until the data of the znode requests a release, or until the part has ended.
-    async fn wait_for_revocation(self: &Arc<Self>) {
-        while let Some(session) = self.session() {
-            match session.until_answered().get(&*self.path).watched().await {
-                Ok((node, _)) if node.data == REVOKE_REQUEST => return,
-                Ok((_, watch)) => {
-                    // The watch can end for several reasons. The next read shows which one.
-                    let _event = watch.await;
-                }
-                Err(_) => {
-                    self.wait_for_end().await;
-                }
-            }
-        }
-    }
-
-    /// Ends the part if it has not ended yet. A loss is logged by a spawned task, because the
-    /// caller may be the timer thread, which must never block.
-    pub(crate) fn end(&self, reason: LossReason) {
-        let mut state = self.state();
-        let TermState::Held(session) = &*state else {
-            return;
-        };
-        let ended_at = self.valid_until_in_session(session).min(now());
-        let log_runtime = session.recipe_runtime().clone();
-        let loss = (reason != LossReason::Released).then(|| reason.clone());
-        *state = TermState::Ended { reason, ended_at };
-        drop(state);
-        self.dependents().iter().for_each(CancellationToken::cancel);
-        self.changed.notify_waiters();
-
-        let span = self.span().take().unwrap_or_else(Span::none);
-        if self.resource == Resource::Leadership {
-            lock_metrics::add_to_gauge(LEADER_GAUGE, parent_of(&self.path), -1.0);
-            if loss.is_none() {
-                info!(path = self.path, token = %self.token, "released the leadership");
-            }
-        }
-        if let Some(reason) = loss {
-            lock_metrics::count_loss();
-            let path = self.path.clone();
-            let token = self.token;
-            let resource = self.resource;
-            log_runtime.spawn(async move {
-                if is_expected_loss(resource, &reason) {
-                    info!(parent: &span, path, %token, %reason, "lost the {resource}");
-                } else {
-                    warn!(parent: &span, path, %token, %reason, "lost the {resource}");
-                }
-            });
-        }
-    }
-}
-
-/// Whether a loss is a part of normal operation: a shutdown, a handover, or the end of a lease.
-fn is_expected_loss(resource: Resource, reason: &LossReason) -> bool {
-    match reason {
-        LossReason::SessionEnded(end) => matches!(end, SessionEnd::Closed | SessionEnd::Detached),
-        LossReason::Recalled | LossReason::Stopped => true,
-        LossReason::TimedOut => resource == Resource::Lease,
-        _ => false,
-    }
-}
-
-/// Ends a part of a term for this reason when this value is dropped.
-#[derive(Debug)]
-pub(crate) struct EndTermOnDrop {
-    pub(crate) node_term: Arc<NodeTerm>,
-    pub(crate) reason: LossReason,
-}
-
-impl Drop for EndTermOnDrop {
-    fn drop(&mut self) {
-        self.node_term.end(self.reason.clone());
-    }
-}
-
-/// The end of a term that does not depend on a session. The monotonic clock stops while the machine
-/// is suspended, and the time of day can be set back. So the term ends when the first of the two
-/// clocks reaches the end.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct FixedDeadline {
-    monotonic: Instant,
-    time_of_day: SystemTime,
-}
-
-impl FixedDeadline {
-    pub(crate) fn after(duration: Duration) -> Self {
-        Self {
-            monotonic: now() + duration,
-            time_of_day: wall_clock_now() + duration,
-        }
-    }
-
-    pub(crate) const fn time_of_day(&self) -> SystemTime {
-        self.time_of_day
-    }
-
-    /// The time at which the first of the two clocks reaches the end, if both keep running.
-    pub(crate) fn earliest_instant(&self) -> Instant {
-        let left = self.time_of_day.duration_since(wall_clock_now());
-        self.monotonic.min(now() + left.unwrap_or_default())
     }
 }
 
@@ -945,5 +645,3 @@ fn is_runtime_running() -> bool {
     let probe = AbortOnDropHandle::new(runtime.spawn(pending::<()>()));
     !probe.is_finished()
 }
-
-const LEADER_GAUGE: &str = "zk_recipes_leader";

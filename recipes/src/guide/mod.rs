@@ -11,6 +11,7 @@
 //! |---|---|
 //! | the example `web_service` | `examples/web_service` |
 //! | the example `distributed_lock` | `examples/distributed_lock` |
+//! | the example `failover` | `examples/master_election/failover` |
 //! | TLS and SASL for operators | `docs/operators/tls-and-sasl.md` |
 //! | alerts for the servers | `docs/operators/alerts.md` |
 //! | benchmarks | `docs/benchmarks.md` |
@@ -33,6 +34,7 @@ page!(configuration, "configuration.md");
 page!(discovery, "discovery.md");
 page!(elections, "elections.md");
 page!(extensions, "extensions.md");
+page!(failover, "failover.md");
 page!(groups, "groups.md");
 page!(guards, "guards.md");
 page!(handlers, "handlers.md");

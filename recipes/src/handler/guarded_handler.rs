@@ -17,18 +17,21 @@ use crate::guard::term::Term;
 
 /// A guard that a recipe's `run` passes to its handler.
 pub(crate) trait HandlerGuard: Deref<Target = Term> + Send + 'static {
+    /// The part of the guard that keeps its term held.
+    type Held: AsRef<Term> + Send + Sync + 'static;
+
     /// The span in which the handler runs.
     fn tracing_span(&self) -> Span;
 
     /// See [`HeldNodes::take_nodes`].
-    fn take_nodes(&mut self) -> HeldNodes;
+    fn take_held(&mut self) -> Self::Held;
 }
 
 /// A running handler, and the znodes of its guard. Dropping this value drops the handler first.
 #[derive(Debug)]
-pub(crate) struct GuardedHandler {
+pub(crate) struct GuardedHandler<H = HeldNodes> {
     task: HandlerTask,
-    held: Arc<HeldNodes>,
+    held: Arc<H>,
     span: Span,
     gauge_entry: RunningGaugeEntry,
 }
@@ -43,9 +46,11 @@ impl GuardedHandler {
             add_handler_ends(recipe_path, result, 0);
         }
     }
+}
 
+impl<H: AsRef<Term> + Send + Sync + 'static> GuardedHandler<H> {
     /// `recipe_path` labels the metrics. The guard's path would add series for each item.
-    pub(crate) fn spawn<G: HandlerGuard, F>(
+    pub(crate) fn spawn<G: HandlerGuard<Held = H>, F>(
         recipe_path: &str,
         mut guard: G,
         handler: impl FnOnce(G) -> F,
@@ -54,10 +59,11 @@ impl GuardedHandler {
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
         let span = guard.tracing_span();
-        let held = Arc::new(guard.take_nodes());
+        let held = Arc::new(guard.take_held());
+        let term = H::as_ref(&held);
         let gauge_entry = RunningGaugeEntry::new(recipe_path);
         let call = || handler(guard);
-        let task = span.in_scope(|| HandlerTask::spawn(held.term(), held.clone(), call));
+        let task = span.in_scope(|| HandlerTask::spawn(term, held.clone(), call));
         Self {
             task,
             held,
@@ -68,7 +74,7 @@ impl GuardedHandler {
 
     /// Waits until the handler's task has ended, and logs its error. Returns how the handler has
     /// ended, and the znodes, which the caller releases.
-    pub(crate) async fn wait_for_end(self, shutdown: &Shutdown) -> (AttemptEnd, HeldNodes) {
+    pub(crate) async fn wait_for_end(self, shutdown: &Shutdown) -> (AttemptEnd, H) {
         let Self {
             task,
             held,
@@ -76,12 +82,13 @@ impl GuardedHandler {
             gauge_entry,
         } = self;
         let end = task.wait_for_end(shutdown).instrument(span.clone()).await;
-        let result = to_handler_result(&end, held.term());
+        let term = H::as_ref(&held);
+        let result = to_handler_result(&end, term);
         add_handler_ends(&gauge_entry.recipe_path, result, 1);
         if let AttemptEnd::Failed(error) = &end
             && !error.is_snooze()
         {
-            let path = held.term().path();
+            let path = term.path();
             warn!(parent: &span, path, %error, "the handler has failed; retrying after a backoff");
         }
         let held = Arc::into_inner(held).expect("without a time limit, the task has ended");

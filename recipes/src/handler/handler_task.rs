@@ -13,6 +13,7 @@ use tracing::{Instrument, warn};
 use super::{JobError, Shutdown};
 use crate::error::{LossReason, Lost};
 use crate::guard::term::Term;
+use crate::resource::Resource;
 
 /// How one call of a handler has ended.
 #[derive(Debug)]
@@ -145,10 +146,14 @@ impl From<Result<Result<(), JobError>, Lost>> for AttemptEnd {
         match result {
             Ok(Ok(())) => Self::Done,
             Ok(Err(error)) => Self::Failed(error),
-            Err(lost) if lost.reason == LossReason::TimedOut => {
-                Self::Failed("the handler has exceeded its timeout".into())
-            }
-            Err(lost) => Self::Lost(lost),
+            Err(lost) => match (&lost.reason, lost.resource) {
+                (LossReason::TimedOut, resource) if resource != Resource::Lease => {
+                    Self::Failed("the handler has exceeded its timeout".into())
+                }
+                // The instance still leads, so it records the attempt.
+                (LossReason::Stalled, Resource::Run) => Self::Failed(lost.into()),
+                _ => Self::Lost(lost),
+            },
         }
     }
 }

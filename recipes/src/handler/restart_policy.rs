@@ -44,6 +44,7 @@ impl From<&LossReason> for WorkEnd {
     fn from(reason: &LossReason) -> Self {
         match reason {
             LossReason::Released => Self::Released,
+            LossReason::Stalled => Self::Failed(RetryAdvice::AfterBackoff),
             _ => Self::Lost,
         }
     }

@@ -22,7 +22,7 @@ use std::cmp::Ordering;
 
 use serde::{Deserialize, Serialize};
 
-use super::{LEASE_HOLDER, MANY_PERMITS_PREFIX};
+use super::{LEASE_HOLDER, MANY_PERMITS_PREFIX, is_candidate_name};
 
 /// The library whose names the contenders use. All clients of a lock or election must use the same
 /// layout, because kazoo ignores the names of Curator, and Curator sorts those of kazoo in the
@@ -73,11 +73,11 @@ impl Layout {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LockRecipe {
-    /// A mutex. A leader selector, and kazoo's election and write lock, use the same names.
+    /// A mutex. Curator's selector, and kazoo's election and write lock, use the same names.
     Lock,
     /// A lock with a reader, or with Curator's name for a writer.
     ReadWriteLock,
-    /// A leader latch, or ZooKeeper's `LeaderElectionSupport`.
+    /// An election of this crate, Curator's leader latch, or ZooKeeper's `LeaderElectionSupport`.
     Election,
     /// A semaphore. Only its directories show that, because its queue is a mutex.
     Semaphore,
@@ -366,10 +366,7 @@ impl<'a> ContenderQueue<'a> {
     pub fn recipe(&self) -> LockRecipe {
         let has_label =
             |contender: &Contender<'_>, kind| contender.name.contains(Layout::Curator.label(kind));
-        let is_candidate = |contender: &Contender<'_>| {
-            contender.family == Family::LeaderElectionSupport
-                || has_label(contender, LockKind::Latch)
-        };
+        let is_candidate = |contender: &Contender<'_>| is_candidate_name(contender.name);
         let is_reader_or_writer = |contender: &Contender<'_>| {
             contender.access == Access::Shared || has_label(contender, LockKind::Write)
         };

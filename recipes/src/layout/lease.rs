@@ -8,7 +8,7 @@
 //!   "zk_write": {"session": "0x1000a3f5c2d0000", "version": 7, "count": 2}}
 //! ```
 //!
-//! kazoo writes the first three fields.
+//! kazoo writes the first three fields. [`LeaseWrite`] has the further fields of `zk_write`.
 
 use std::time::{Duration, SystemTime};
 
@@ -20,12 +20,13 @@ use zk_client::{CodecError, Node, Result};
 use super::child_path;
 use super::json::read_variant_or_default;
 use super::listing::{ListedZnode, read_if_allowed};
+use crate::fencing_token::FencingToken;
 
 /// The name of the record.
 pub(crate) const LEASE_HOLDER: &str = "lease_holder";
 
 /// The directory of the first of several leases. Clients take the lowest free number.
-pub(super) const FIRST_LEASE: &str = "0";
+pub(crate) const FIRST_LEASE: &str = "0";
 
 /// The largest number of leases at one path. Each attempt reads the records of all leases.
 pub(crate) const LEASE_COUNT_MAX: u32 = 1_000;
@@ -55,6 +56,15 @@ pub(crate) struct LeaseWrite {
     /// The number of leases that the writer allows at the path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) count: Option<u32>,
+    /// A random id of the call of `run` that keeps renewing the lease.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) run: Option<String>,
+    /// The token of the term that this write has renewed. Without it, the token is the mzxid.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) token: Option<FencingToken>,
+    /// Whether a handover has reserved the lease for a holder that has not begun yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_offer: bool,
 }
 
 impl LeaseRecord {
@@ -76,6 +86,11 @@ impl LeaseRecord {
             .zk_write
             .take_if(|write| write.version != node.stat.version);
         Ok(record)
+    }
+
+    /// The call of `run` that has written the record.
+    pub(crate) fn run(&self) -> Option<&str> {
+        self.zk_write.as_ref()?.run.as_deref()
     }
 
     /// Whether the client `id` may replace the record. An unknown format is never free.
@@ -101,6 +116,12 @@ pub struct StoredLease {
     pub holder: String,
     /// When the lease becomes free.
     pub end: SystemTime,
+    /// The fencing token of the holder.
+    pub token: FencingToken,
+    /// Whether the holder renews the lease in `run`, so that it answers a handover.
+    pub is_running: bool,
+    /// Whether a handover has reserved the lease for a holder that has not begun yet.
+    pub is_offer: bool,
     /// Whether this is one of several leases.
     pub(crate) is_counted: bool,
     /// The number of leases that the holder allows, if the record shows it.
@@ -108,6 +129,29 @@ pub struct StoredLease {
 }
 
 impl StoredLease {
+    /// Returns `None` if the znode is no record of this kind.
+    pub(crate) fn parse(path: String, node: &Node, is_counted: bool) -> Option<Self> {
+        let record = LeaseRecord::from_node(node).ok()?;
+        let end = record.end_time().ok()?;
+        let write = record.zk_write.as_ref();
+        let count = write.and_then(|write| write.count);
+        // The writer shows whether the record is a lease of its own, or one of several.
+        if is_counted && write.is_some() && count.is_none() {
+            return None;
+        }
+        let token = write.and_then(|write| write.token);
+        Some(Self {
+            path,
+            end,
+            token: token.unwrap_or(node.stat.mzxid.into()),
+            is_running: record.run().is_some(),
+            is_offer: write.is_some_and(|write| write.is_offer),
+            is_counted,
+            count,
+            holder: record.holder,
+        })
+    }
+
     /// Whether the lease is reserved for its holder at this time.
     #[must_use]
     pub fn is_held_at(&self, time: SystemTime) -> bool {
@@ -153,25 +197,7 @@ async fn read_lease(znode: ListedZnode<'_>, number: Option<&str>) -> Result<Opti
     let directory = number.map_or_else(|| znode.path.to_owned(), |name| znode.child_path(name));
     let path = child_path(&directory, LEASE_HOLDER);
     let node = read_if_allowed(znode.zk, &path).await?;
-    let Some(Ok(record)) = node.as_ref().map(LeaseRecord::from_node) else {
-        return Ok(None);
-    };
-    let Ok(end) = record.end_time() else {
-        return Ok(None);
-    };
-    let is_counted = number.is_some();
-    let count = record.zk_write.as_ref().and_then(|write| write.count);
-    // The writer shows whether the record is a lease of its own, or one of several.
-    if is_counted && record.zk_write.is_some() && count.is_none() {
-        return Ok(None);
-    }
-    Ok(Some(StoredLease {
-        path,
-        holder: record.holder,
-        end,
-        is_counted,
-        count,
-    }))
+    Ok(node.and_then(|node| StoredLease::parse(path, &node, number.is_some())))
 }
 
 #[cfg(test)]

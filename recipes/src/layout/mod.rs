@@ -6,6 +6,7 @@
 mod barrier;
 pub(crate) mod config;
 mod contender;
+mod election;
 mod group;
 mod holders;
 mod instance;
@@ -27,6 +28,14 @@ pub use contender::{
     Access, Contender, ContenderQueue, Family, Layout, LockKind, LockRecipe, Position,
     is_contender_name,
 };
+pub use election::{
+    CandidateKind, StoredRank, control_directory_of_election, control_directory_of_lease,
+    is_candidate_name, is_rank_name,
+};
+pub(crate) use election::{
+    HANDOVER_LABEL, HandoverAcceptance, HandoverRecord, RANK_LABEL, RankRecord, StoredHandover,
+    read_handovers, read_ranks,
+};
 pub(crate) use group::{
     FLEET_AGENTS, FLEET_EXIT_LOGS, TTL_CHILD, is_exit_log, is_ttl_child, parse_exit_line,
 };
@@ -44,7 +53,7 @@ pub use item::{
 pub(crate) use item::{fits_among_claims, is_claim_kind, is_item_kind};
 pub use job::{JOB_QUEUE_PAUSE, JobDirectory, is_job_pause, parse_job_time};
 pub(crate) use job::{READY_JOB_PREFIX, is_generated_job_name, parse_job_id_text, timed_job_name};
-pub(crate) use lease::{LEASE_COUNT_MAX, LEASE_HOLDER, LeaseRecord, LeaseWrite};
+pub(crate) use lease::{FIRST_LEASE, LEASE_COUNT_MAX, LEASE_HOLDER, LeaseRecord, LeaseWrite};
 pub use lease::{StoredLease, parse_lease_number, read_lease_records};
 pub(crate) use listing::{ChildKind, none_if_refused, read_child_kind, remove_persistent_children};
 pub use listing::{

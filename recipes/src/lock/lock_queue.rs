@@ -23,6 +23,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::pin::pin;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -35,13 +37,16 @@ use zk_client::{ErrorKind, Handle, Lease, Node, OwnedNode, SessionRef, Txn, Zxid
 use zk_proto::inheritance::AclRole;
 use zk_proto::path::{parent_of, split};
 
+use crate::election::LeaderView;
 use crate::error::{Error, Result};
 use crate::fencing_token::FencingToken;
 use crate::guard::held_nodes::{HeldNodes, delete_owned_node};
 use crate::layout::{
-    ChildKind, ChildList, Contender, ContenderQueue, Layout, LockKind, Position, RecipeKind,
-    child_path, is_contender_name, is_reserved_name, list_or_empty, read_child_kind,
+    CandidateKind, ChildKind, ChildList, Contender, ContenderQueue, Layout, LockKind, Position,
+    RecipeKind, StoredLease, child_path, is_candidate_name, is_contender_name, is_reserved_name,
+    list_or_empty, read_child_kind,
 };
+use crate::lock::long_wait::LongWaitReport;
 use crate::lock::options::LockOptions;
 use crate::resource::Resource;
 use crate::support::arguments::{check_path, invalid_argument};
@@ -76,6 +81,9 @@ pub struct Participant {
     pub token: FencingToken,
     /// Whether this client holds the lock or leads.
     pub is_holder: bool,
+    /// The [rank](crate::LeaderLatch::set_rank) that a candidate has published. Only
+    /// `participants` reads it.
+    pub rank: Option<u64>,
 }
 
 impl Participant {
@@ -85,7 +93,19 @@ impl Participant {
             id: node.data,
             token: node.stat.czxid.into(),
             is_holder,
+            rank: None,
         }
+    }
+
+    /// Returns the holder of a lease at this time, if it has one that has begun its term.
+    pub(crate) fn of_lease(lease: &StoredLease, time: SystemTime) -> Option<Self> {
+        (lease.is_held_at(time) && !lease.is_offer).then(|| Self {
+            path: lease.path.clone(),
+            id: lease.holder.clone().into(),
+            token: lease.token,
+            is_holder: true,
+            rank: None,
+        })
     }
 }
 
@@ -99,6 +119,8 @@ pub(crate) struct LockQueue {
     parents: ParentRule,
     /// The recipe whose path the first contender holds, if it holds a path as a whole.
     recipe: Option<RecipeKind>,
+    /// The mark in the names of this client's znodes.
+    candidate: Option<CandidateKind>,
 }
 
 impl LockQueue {
@@ -110,12 +132,13 @@ impl LockQueue {
             options,
             resource: Resource::Lock,
             recipe: None,
+            candidate: None,
         }
     }
 
-    /// Returns the queue of a lock or an election that an application has placed at `path`.
+    /// Returns the queue of a lock that an application has placed at `path`.
     pub(crate) fn of_lock(zk: &Handle, path: impl Into<String>, options: LockOptions) -> Self {
-        Self::new(zk, path, options).for_recipe(RecipeKind::Lock)
+        Self::new(zk, path, options.or_process_name()).for_recipe(RecipeKind::Lock)
     }
 
     /// Makes the first contender fail while a client of another recipe holds the recipe's path. For
@@ -135,6 +158,17 @@ impl LockQueue {
     pub(crate) const fn for_resource(mut self, resource: Resource) -> Self {
         self.resource = resource;
         self
+    }
+
+    /// Marks the names of this client's znodes.
+    pub(crate) const fn for_candidate(mut self, kind: CandidateKind) -> Self {
+        self.candidate = Some(kind);
+        self
+    }
+
+    /// Whether this is the queue of an application's lock, whose holders usually leave soon.
+    pub(super) fn is_lock(&self) -> bool {
+        self.recipe == Some(RecipeKind::Lock) && self.resource == Resource::Lock
     }
 
     /// Begins the term of a znode in the directory.
@@ -232,7 +266,8 @@ impl LockQueue {
         let mut participants = Vec::new();
         for (index, (path, read)) in reads.into_iter().enumerate() {
             if let Some(node) = read.await?.filter(|node| node.stat.ephemeral_owner != 0) {
-                participants.push(Participant::new(path, node, index < holders));
+                let is_holder = index < holders && !CandidateKind::is_undecided(&path, &node.stat);
+                participants.push(Participant::new(path, node, is_holder));
             }
         }
         Ok(participants)
@@ -240,7 +275,15 @@ impl LockQueue {
 
     /// Requests from all holders that they release the lock.
     pub(crate) async fn revoke(&self) -> Result<()> {
-        self.revoke_holders(self.participants().await?).await
+        let participants = self.participants().await?;
+        let first = participants.first().and_then(|first| split(&first.path));
+        if first.is_some_and(|(_, name)| is_candidate_name(name)) {
+            // The request of a lock would replace the leader's id.
+            let election = LeaderView::new(&self.zk, &*self.directory);
+            let handover = Box::pin(election.hand_over(None, STEP_DOWN_TIMEOUT));
+            return handover.await.map(drop);
+        }
+        self.revoke_holders(participants).await
     }
 
     /// Requests a release from those participants that hold the lock.
@@ -271,7 +314,10 @@ impl LockQueue {
     }
 
     async fn enqueue_in(&self, session: SessionRef, name: &str) -> Result<LockWaiter<'_>> {
-        let create = self.prepare_create(&session, name).sequential();
+        let mut create = self.prepare_create(&session, name).sequential();
+        if let Some(kind) = self.candidate {
+            create = create.protected_as(kind.protection());
+        }
         let created = create.read_acl_first().await?.owned().into_future();
         let may_prefetch = session.requests_in_flight() < PREFETCH_IN_FLIGHT_MAX;
         let children = may_prefetch.then(|| self.list_predecessors(&session, name));
@@ -382,6 +428,9 @@ pub(crate) async fn create_if_held(
 /// behind. A server that cannot return pages would later answer each of them with the list of all
 /// contenders.
 const PREFETCH_IN_FLIGHT_MAX: usize = 64;
+
+/// How long `revoke` waits for the leader of an election.
+const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A queue of this length probably still fits into one page after a wait.
 const SHORT_QUEUE_MAX: u32 = 4;
@@ -511,11 +560,16 @@ impl<'a> LockWaiter<'a> {
     /// Waits until this contender is first. Returns `None` if it loses its position, because
     /// another client deleted the znode or the session has ended.
     pub(crate) async fn acquire(mut self) -> Result<Option<HeldNodes>> {
+        let mut report = LongWaitReport::new(self.lock_queue, None);
         loop {
             match self.read_confirmed_position().await? {
                 WaiterPosition::First => return Ok(Some(self.into_held_nodes())),
                 WaiterPosition::NodeDeleted => return Ok(None),
-                WaiterPosition::Behind(path) => self.wait_for_predecessor(&path).await?,
+                WaiterPosition::Behind(path) => {
+                    report
+                        .run_beside(pin!(self.wait_for_predecessor(&path)))
+                        .await?;
+                }
             }
         }
     }
@@ -601,7 +655,8 @@ impl<'a> LockWaiter<'a> {
             // The session has ended, so a list that it requested proves nothing.
             return Ok(WaiterPosition::NodeDeleted);
         }
-        if matches!(position, WaiterPosition::NodeDeleted) {
+        // A rank or a handover sends a candidate to the end of the queue in this way.
+        if matches!(position, WaiterPosition::NodeDeleted) && self.lock_queue.candidate.is_none() {
             warn!(
                 path = self.node.path(),
                 "another client deleted this client's znode; queueing again"

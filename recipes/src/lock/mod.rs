@@ -1,6 +1,7 @@
 //! Locks.
 
 pub(crate) mod lock_queue;
+mod long_wait;
 mod multi;
 mod mutex;
 pub(crate) mod options;

@@ -21,6 +21,7 @@ use crate::support::attempts::wait_or_try_once;
 /// holds the lock, and every other client watches the znode before its own.
 ///
 /// The lock is not reentrant: a second `lock()` waits for the first guard, also in the same task.
+/// After a wait of a minute, the client logs a warning with the holder.
 ///
 /// ```
 /// # use zk_recipes::*;
@@ -66,9 +67,6 @@ use crate::support::attempts::wait_or_try_once;
 /// ensemble's leader deletes it later. As long as the keys below one parent keep being new, the
 /// client creates the directory and its own znode in one round trip. Put the key at the end of the
 /// path, because the directories above the lock stay.
-///
-/// The client also reads the ACL of each key's directory. That costs a round trip of its own only
-/// if the lock has [data](LockOptions::data), and you have not chosen an ACL.
 ///
 /// `zk-server` deletes empty directories as fast as they appear. Apache's server deletes at most
 /// 10,000 per minute, so more new keys than that fill its tree. There, raise the system property
@@ -167,8 +165,11 @@ impl Mutex {
     /// [`Term::revoked`](crate::Term::revoked), or if it is a revocable `InterProcessMutex` of
     /// Curator.
     ///
+    /// At the path of an election, this is a [handover](crate::LeaderView::hand_over) to the next
+    /// candidate, with a timeout of 10 s.
+    ///
     /// # Errors
-    /// As [`lock`](Self::lock).
+    /// As [`lock`](Self::lock), or as that handover.
     pub async fn revoke(&self) -> Result<()> {
         self.0.revoke().await
     }

@@ -6,6 +6,7 @@ use zk_client::{Acl, Handle, IntoData, Parents};
 
 use crate::guard::term::LossPolicy;
 use crate::layout::Layout;
+use crate::support::environment::process_name;
 use crate::support::parents::ParentRule;
 
 /// Options of locks. All clients of one lock must use the same layout.
@@ -45,6 +46,14 @@ impl LockOptions {
         }
     }
 
+    /// Names this process in the data, unless the application has chosen data.
+    pub(crate) fn or_process_name(mut self) -> Self {
+        if self.data.is_empty() {
+            self.data = Bytes::from_static(process_name().as_bytes());
+        }
+        self
+    }
+
     /// The layout that the application has chosen, or else the default.
     pub(crate) fn effective_layout(&self) -> Layout {
         self.layout.unwrap_or_default()
@@ -69,7 +78,8 @@ impl LockOptions {
     }
 
     /// Sets the data of this client's znodes. Other clients can read there who holds the lock,
-    /// as [`Participant::id`](crate::lock::Participant::id). Default: empty.
+    /// as [`Participant::id`](crate::lock::Participant::id). Default: a lock or a semaphore shows
+    /// its host and process, such as `host-1 pid 4711`.
     pub fn data(mut self, data: impl IntoData) -> Self {
         self.data = data.into_data();
         self

@@ -118,6 +118,7 @@ impl Semaphore {
         let zk = &zk.for_recipe(&path, AclRole::Directory);
         let SemaphoreDirectories { queue, leases } =
             SemaphoreDirectories::new(&path, options.effective_layout());
+        let options = options.or_process_name();
         let leases = LockQueue::new(zk, leases, options.clone()).at_depth(1);
         Self {
             counter: LeaseCounter::new(path, limit.into(), options.layout),

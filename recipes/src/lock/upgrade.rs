@@ -4,10 +4,13 @@
 //! the queue, which stops later readers. When the other readers have left, it creates a writer's
 //! znode at its own position.
 
+use std::pin::pin;
+
 use crate::error::Result;
 use crate::guard::held_nodes::HeldNodes;
 use crate::layout::{Access, LockKind, child_path};
 use crate::lock::lock_queue::{LockQueue, list_children, sort_contenders, wait_for_contender};
+use crate::lock::long_wait::LongWaitReport;
 
 impl LockQueue {
     /// Upgrades a reader to a writer. Returns the writer's znode, or `None` if `reader` already
@@ -28,6 +31,7 @@ impl LockQueue {
             _ => return Ok(None),
         };
         let session = reader.session();
+        let mut report = LongWaitReport::new(self, Some(own));
         loop {
             // Readers that arrive later wait behind the barrier.
             let barrier = self.enqueue(LockKind::Write).await?;
@@ -41,7 +45,9 @@ impl LockQueue {
                 };
                 if let Some(other) = readers.iter().rfind(|reader| reader.name() != own) {
                     let path = child_path(&self.directory, other.name());
-                    wait_for_contender(session, &path).await?;
+                    report
+                        .run_beside(pin!(wait_for_contender(session, &path)))
+                        .await?;
                     continue;
                 }
 

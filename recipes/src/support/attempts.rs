@@ -123,6 +123,16 @@ pub(crate) async fn wait_for_disconnect(zk: &Handle) {
     }
 }
 
+/// Waits until the handle gets no further session.
+pub(crate) async fn wait_for_close(zk: &Handle) -> Error {
+    loop {
+        match zk.live_session().await {
+            Ok(session) => _ = session.ended().await,
+            Err(error) => return error.into(),
+        }
+    }
+}
+
 /// Runs work that leaves or releases something. The end of the session counts as success, because
 /// the servers then delete its ephemeral znodes.
 pub(crate) async fn until_session_ends(

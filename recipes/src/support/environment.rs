@@ -2,6 +2,7 @@
 //! work. Tests replace and read the values of one thread through [`crate::simulation`].
 
 use std::cell::Cell;
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use rand::SeedableRng;
@@ -37,6 +38,19 @@ pub(crate) fn host_name() -> Option<String> {
         return Some("simulated".to_owned());
     }
     Some(hostname::get().ok()?.to_string_lossy().into_owned())
+}
+
+/// The name by which others find this process, such as `host-1 pid 4711`.
+#[must_use]
+pub fn process_name() -> &'static str {
+    static NAME: LazyLock<String> = LazyLock::new(|| {
+        let host = host_name().unwrap_or_else(|| "unknown host".to_owned());
+        format!("{host} pid {}", std::process::id())
+    });
+    match NEXT_SEED.get() {
+        Some(_) => "simulated",
+        None => &NAME,
+    }
 }
 
 pub(crate) fn count_znode_visit() {

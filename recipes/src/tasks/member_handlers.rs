@@ -13,6 +13,7 @@ use zk_client::Handle;
 
 use super::guard_stream::{GuardOffer, Member, WorkReport, spawn_member};
 use crate::error::Result;
+use crate::guard::held_nodes::HeldNodes;
 use crate::guard::term::Recall;
 use crate::handler::{
     GuardedHandler, HandlerGuard, JobError, Shutdown, WorkEnd, release_after_handler,
@@ -21,7 +22,7 @@ use crate::support::clock::now;
 
 /// Runs the handlers of a member until the shutdown, or until the membership fails for good. Then
 /// stops the handlers.
-pub(super) async fn run_handlers<M: Member<Guard: HandlerGuard>, F>(
+pub(super) async fn run_handlers<M: Member<Guard: HandlerGuard<Held = HeldNodes>>, F>(
     zk: &Handle,
     path: &str,
     member: Result<M>,

@@ -311,6 +311,8 @@ impl PartitionGuard {
 }
 
 impl HandlerGuard for PartitionGuard {
+    type Held = HeldNodes;
+
     fn tracing_span(&self) -> Span {
         info_span!(
             target: "zk_recipes", "partition",
@@ -318,7 +320,7 @@ impl HandlerGuard for PartitionGuard {
         )
     }
 
-    fn take_nodes(&mut self) -> HeldNodes {
+    fn take_held(&mut self) -> HeldNodes {
         self.0.take_nodes()
     }
 }

@@ -192,6 +192,8 @@ impl RunningTask {
 }
 
 impl HandlerGuard for TaskGuard {
+    type Held = HeldNodes;
+
     fn tracing_span(&self) -> Span {
         info_span!(
             target: "zk_recipes", "task",
@@ -199,7 +201,7 @@ impl HandlerGuard for TaskGuard {
         )
     }
 
-    fn take_nodes(&mut self) -> HeldNodes {
+    fn take_held(&mut self) -> HeldNodes {
         self.0.take_nodes()
     }
 }

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use zk_recipes::tasks::TimeLeaseOptions;
 use zk_recipes::{
-    Barrier, DoubleBarrier, Layout, LeaderLatch, LockOptions, Mutex, RwLock, Semaphore, TimeLease,
+    Barrier, DoubleBarrier, Layout, LeaderLatch, LeaderView, LockOptions, Mutex, RwLock, Semaphore,
+    TimeLease,
 };
 
 use super::check_each_version;
@@ -86,6 +87,26 @@ async fn the_limit_of_a_stored_holder_applies_to_other_clients() {
         let barrier = DoubleBarrier::new(zk, "/limits/barrier", 2);
         let entered = barrier.enter_timeout(Duration::ZERO).await;
         assert!(entered.unwrap().is_none());
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn stored_ranks_decide_and_a_running_lease_keeps_its_token() {
+    check_each_version("ranks.jsonl", async |tree| {
+        let zk = &tree.zk;
+        let latch = LeaderLatch::new(zk, "/ranks/latch", "web-4");
+        let participants = latch.participants().await.unwrap().into_iter();
+        let states = Vec::from_iter(participants.map(|it| (it.is_holder, it.rank)));
+        assert_eq!(states, [(true, Some(1)), (false, Some(7)), (false, None)]);
+
+        let view = LeaderView::new(zk, "/ranks/lease");
+        assert_eq!(view.get().await.unwrap().unwrap().token.get(), 23);
+        let lease = TimeLease::new(zk, "/ranks/lease", "web-3", Duration::from_hours(1));
+        let taker = lease.participants().await.unwrap().remove(1);
+        assert_eq!((&*taker.id, taker.rank), (&b"web-2"[..], Some(7)));
+        let offered = LeaderView::new(zk, "/ranks/offered");
+        assert_eq!(offered.get().await, Ok(None));
     })
     .await;
 }

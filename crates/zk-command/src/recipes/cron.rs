@@ -12,6 +12,7 @@ use futures::FutureExt;
 use rustix::process::Signal;
 use tokio::sync::{mpsc, oneshot};
 use zk_client::CancellationToken;
+use zk_recipes::__private::process_name;
 use zk_recipes::cron::{CronOptions, CronRun};
 use zk_recipes::{CronJob, JobError, Schedule};
 
@@ -20,7 +21,7 @@ use crate::options::GlobalOptions;
 use crate::output::stderr;
 use crate::parse::parse_duration;
 use crate::recipes::child_command::{COMMAND_HELP, ChildArgs, CommandRunner, exit_code_for_signal};
-use crate::recipes::with_lock::{close_session, process_name};
+use crate::recipes::with_lock::close_session;
 use crate::session::{self, CliSession};
 use crate::signals::TerminationSignals;
 

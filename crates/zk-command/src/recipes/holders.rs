@@ -18,7 +18,7 @@ use crate::output::{HexId, Printable, Printer, format_date};
 use crate::session::CliSession;
 
 /// The text shows only this many waiters, so that the holders stay on the screen.
-const WAITERS_SHOWN_MAX: usize = 5;
+pub(super) const WAITERS_SHOWN_MAX: usize = 5;
 
 #[derive(Debug, Serialize)]
 struct HoldersReport {
@@ -42,6 +42,9 @@ struct ClientNode {
     /// When the client created the znode. No znode records when a waiter became a holder.
     since_ms: i64,
     path: String,
+    /// JavaScript would round a number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rank: Option<String>,
     /// Whether this is a lease whose client may not have the permit yet.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     may_be_waiting: bool,
@@ -63,13 +66,13 @@ pub(crate) async fn print_holders(session: &CliSession, out: Printer, path: &str
     // A lock can use a path whose lease has ended.
     let leases = read_leases(znode).await?;
     if leases.iter().any(is_held) {
-        return Ok(out.print(&LeasesReport::new(path, leases))?);
+        return Ok(out.print(&LeasesReport::read(&zk, path, leases).await?)?);
     }
     let Some(found) = read_holders(&zk, path).await? else {
         if leases.is_empty() {
             return Err(CliError::NotALock(path.to_owned()));
         }
-        return Ok(out.print(&LeasesReport::new(path, leases))?);
+        return Ok(out.print(&LeasesReport::read(&zk, path, leases).await?)?);
     };
     if let Some(refusal) = found.refusal {
         return Err(refusal.into());
@@ -105,6 +108,7 @@ impl ClientNode {
             session: node.session.map(|id| HexId(id.0)),
             since_ms: node.since_ms,
             path: node.path,
+            rank: node.rank.map(|rank| rank.to_string()),
             may_be_waiting: node.may_be_waiting,
         }
     }
@@ -115,6 +119,9 @@ impl ClientNode {
             "" => writeln!(out, "\n{role:9}(no id)")?,
             // Any client can write the id, so it must not control the terminal.
             id => writeln!(out, "\n{role:9}{}", id.replace(char::is_control, " "))?,
+        }
+        if let Some(rank) = &self.rank {
+            writeln!(out, "rank     {rank}")?;
         }
         match self.session {
             Some(session) => {

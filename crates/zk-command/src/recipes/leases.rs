@@ -1,11 +1,13 @@
-//! `zk holders` for a time lease: prints the ids that have it.
+//! `zk holders` for a time lease: prints the ids that have it, and those that wait.
 
 use std::io::{self, Write};
 
 use jiff::Timestamp;
 use serde::Serialize;
-use zk_inspect::LeaseReport;
+use zk_inspect::{LeaseReport, LeaseTaker, TreeReader, read_takers};
 
+use super::holders::WAITERS_SHOWN_MAX;
+use crate::error::Result;
 use crate::output::{Printable, format_date};
 
 #[derive(Debug, Serialize)]
@@ -13,16 +15,24 @@ pub(super) struct LeasesReport {
     path: String,
     kind: &'static str,
     holders: Vec<LeaseReport>,
+    /// The oldest comes first.
+    waiters: Vec<LeaseTaker>,
 }
 
 impl LeasesReport {
-    pub(super) fn new(path: &str, mut leases: Vec<LeaseReport>) -> Self {
+    /// Adds the waiting clients to these records.
+    pub(super) async fn read(
+        zk: &dyn TreeReader,
+        path: &str,
+        mut leases: Vec<LeaseReport>,
+    ) -> Result<Self> {
         leases.retain(is_held);
-        Self {
+        Ok(Self {
             path: path.to_owned(),
             kind: "time_lease",
             holders: leases,
-        }
+            waiters: read_takers(zk, path).await?,
+        })
     }
 }
 
@@ -41,6 +51,18 @@ impl Printable for LeasesReport {
             writeln!(out, "\nholder   {id}")?;
             writeln!(out, "until    {}", format_date(lease.end_ms))?;
             writeln!(out, "znode    {}", lease.path)?;
+        }
+        for waiter in self.waiters.iter().take(WAITERS_SHOWN_MAX) {
+            let id = waiter.id.replace(char::is_control, " ");
+            writeln!(out, "\nwaiter   {id}")?;
+            if let Some(rank) = waiter.rank {
+                writeln!(out, "rank     {rank}")?;
+            }
+            writeln!(out, "since    {}", format_date(waiter.since_ms))?;
+        }
+        let waiting = self.waiters.len();
+        if waiting > WAITERS_SHOWN_MAX {
+            writeln!(out, "\n--json lists all {waiting} waiters")?;
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ pub(crate) mod counter;
 pub(crate) mod cron;
 pub(crate) mod discovery;
 pub(crate) mod group;
+pub(crate) mod handover;
 pub(crate) mod holders;
 pub(crate) mod jobs;
 mod leases;

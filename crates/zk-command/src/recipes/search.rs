@@ -90,7 +90,7 @@ impl Printable for RecipeOutput {
             RecipeState::TaskPool { tasks, size, .. } => {
                 ("task pool", format!("tasks {tasks}, members {size}"))
             }
-            RecipeState::TimeLease { leases } => {
+            RecipeState::TimeLease { leases, .. } => {
                 let holding = leases.iter().filter(|lease| is_held(lease)).count();
                 ("time lease", format!("{holding} holding"))
             }

@@ -16,6 +16,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use humantime::FormattedDuration;
 use tokio::sync::mpsc;
+use zk_recipes::__private::process_name;
 use zk_recipes::election::ElectionOptions;
 use zk_recipes::{
     DoubleBarrier, Layout, LeaderLatch, LeaderView, LockOptions, Mutex, RwLock, Semaphore, Term,
@@ -27,7 +28,7 @@ use crate::output::stderr;
 use crate::parse::parse_duration;
 use crate::recipes::child_command::{
     COMMAND_HELP, ChildArgs, CommandRunner, EXIT_CANNOT_RUN, EXIT_ZK_FAILED, Interruption,
-    exit_code_for_signal,
+    NODE_VARIABLE, exit_code_for_signal,
 };
 use crate::session::{self, CliSession, WAIT_NOTICE_DELAY};
 use crate::signals::TerminationSignals;
@@ -35,7 +36,11 @@ use crate::signals::TerminationSignals;
 const LOCK_HELP: &str = "\
 zk exits with the exit code of the command. After a loss of the lock, the exit code is always 123.";
 
-/// Options of `lock` and `elect`.
+const ELECT_HELP: &str = "\
+After zk handover, the command gets SIGTERM, and SIGKILL after --grace. zk then releases the
+leadership, and exits with 123. Let a service manager restart zk, so that it is a candidate again.";
+
+/// Options of `lock`.
 #[derive(Debug, Args)]
 #[command(after_help = format!("{LOCK_HELP}\n\n{COMMAND_HELP}"))]
 pub(crate) struct LockArgs {
@@ -58,6 +63,21 @@ pub(crate) struct LockArgs {
 pub(crate) enum LayoutArgument {
     Curator,
     Kazoo,
+}
+
+/// Options of `elect`.
+#[derive(Debug, Args)]
+#[command(after_help = format!("{LOCK_HELP}\n\n{ELECT_HELP}\n\n{COMMAND_HELP}"))]
+pub(crate) struct ElectArgs {
+    /// The name under which others see this candidate. The default is its host and process id
+    #[arg(long)]
+    pub(crate) id: Option<String>,
+    /// When the leadership is free, the candidate with the highest rank gets it. A candidate
+    /// without a rank leads in its turn
+    #[arg(long, value_name = "N")]
+    pub(crate) rank: Option<u64>,
+    #[command(flatten)]
+    pub(crate) lock: LockArgs,
 }
 
 /// Options of `rwlock`.
@@ -106,20 +126,27 @@ struct HeldLock {
 
 /// The recipe to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LockKind {
+pub(crate) enum LockKind<'a> {
     Lock,
     Read,
     Write,
-    Semaphore { limit: u32 },
-    Elect,
-    Join { members: usize },
+    Semaphore {
+        limit: u32,
+    },
+    Elect {
+        id: Option<&'a str>,
+        rank: Option<u64>,
+    },
+    Join {
+        members: usize,
+    },
 }
 
 /// Waits for the lock, runs the command, and returns the exit code.
 pub(crate) async fn run(
     options: &GlobalOptions,
     args: &LockArgs,
-    lock_kind: LockKind,
+    lock_kind: LockKind<'_>,
 ) -> Result<u8> {
     stderr::stop_waiting_for_reader(options.json);
     let mut signals = TerminationSignals::listen()?;
@@ -185,7 +212,7 @@ async fn sleep_until_wait_limit(args: &LockArgs) -> FormattedDuration {
 async fn acquire(
     session: &CliSession,
     args: &LockArgs,
-    lock_kind: LockKind,
+    lock_kind: LockKind<'_>,
 ) -> zk_recipes::Result<Option<HeldLock>> {
     // The guards of the recipes have different types.
     macro_rules! acquire_held_lock {
@@ -201,9 +228,8 @@ async fn acquire(
             }))
         }};
     }
-    let who = process_name();
     let (zk, path) = (session.chroot_handle(), &args.path);
-    let options = LockOptions::default().data(&who);
+    let options = LockOptions::default().data(process_name());
     let options = match args.layout {
         None => options,
         Some(LayoutArgument::Curator) => options.layout(Layout::Curator),
@@ -226,9 +252,13 @@ async fn acquire(
             let semaphore = Semaphore::with_options(zk, path, limit, options);
             acquire_held_lock!(semaphore, acquire, acquire_timeout, release)
         }
-        LockKind::Elect => {
+        LockKind::Elect { id, rank } => {
             let options = ElectionOptions::default().lock(options);
-            let latch = LeaderLatch::with_options(zk, path, who, options);
+            let options = options.shutdown_grace(args.child.signal_grace());
+            let latch = LeaderLatch::with_options(zk, path, id.unwrap_or(process_name()), options);
+            if rank.is_some() {
+                latch.set_rank(rank);
+            }
             acquire_held_lock!(latch, campaign, campaign_timeout, release)
         }
         LockKind::Join { members } => {
@@ -238,31 +268,31 @@ async fn acquire(
     }
 }
 
-/// The name by which other clients know this process.
-pub(crate) fn process_name() -> String {
-    let system = rustix::system::uname();
-    let host = system.nodename().to_string_lossy();
-    format!("{host} pid {}", std::process::id())
-}
-
-/// Prints at a terminal which client holds the lock.
+/// Prints which client holds the lock: at a terminal, or if zk runs in the command of that client.
 async fn report_holder(
     session: &CliSession,
     options: &GlobalOptions,
     args: &LockArgs,
 ) -> Infallible {
-    if io::stderr().is_terminal() {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "an enclosing zk names its znode here"
+    )]
+    let enclosing_node = std::env::var(NODE_VARIABLE).ok();
+    let is_terminal = io::stderr().is_terminal();
+    if is_terminal || enclosing_node.is_some() {
         tokio::time::sleep(WAIT_NOTICE_DELAY).await;
+        let path = &args.path;
         // If the path is not valid, the recipe reports it.
-        if let Ok(Some(holder)) = LeaderView::new(session.chroot_handle(), &args.path)
-            .get()
-            .await
-        {
+        if let Ok(Some(holder)) = LeaderView::new(session.chroot_handle(), path).get().await {
             let id = String::from_utf8_lossy(&holder.id);
-            print_notice(
-                options.json,
-                format_args!("waiting for {}, held by {id:?}", args.path),
-            );
+            let notice = format!("waiting for {path}, held by {id:?}");
+            if enclosing_node == Some(holder.path) {
+                let cause = "that zk has started this one, so both may wait for ever";
+                print_notice(options.json, format_args!("{notice}; {cause}"));
+            } else if is_terminal {
+                print_notice(options.json, format_args!("{notice}"));
+            }
         }
     }
     std::future::pending().await
@@ -277,10 +307,10 @@ async fn run_and_release(
     signals: &mut TerminationSignals,
 ) -> Result<u8> {
     let HeldLock { term, release } = held;
-    let runner = CommandRunner::new(options, &args.child, &args.path, session);
+    let runner = CommandRunner::new(options, &args.child, &args.path, session).with_handovers();
     let end = runner.run(&term, &[], signals).await?;
     let code = match end.interruption {
-        Some(Interruption::Loss) => EXIT_LOCK_LOST,
+        Some(Interruption::Loss | Interruption::Handover) => EXIT_LOCK_LOST,
         Some(Interruption::Terminal) => EXIT_CANNOT_RUN,
         Some(Interruption::HelperDied) => EXIT_ZK_FAILED,
         Some(Interruption::Signal | Interruption::Killed | Interruption::Timeout) | None => {

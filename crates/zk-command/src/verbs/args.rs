@@ -11,6 +11,7 @@ use crate::acl::{AclArgument, parse_acl_argument};
 use crate::parse::refuse_trailing_version;
 use crate::recipes::config::ConfigVerb;
 use crate::recipes::group::GroupVerb;
+use crate::recipes::handover::HandoverArgs;
 use crate::recipes::jobs::JobsVerb;
 use crate::recipes::queue::QueueVerb;
 use crate::recipes::task::TaskVerb;
@@ -172,12 +173,21 @@ pub(crate) enum Verb {
     /// Join a group, or print its members
     #[command(subcommand)]
     Group(GroupVerb),
+    /// Make the leader step down, and print the new leader
+    ///
+    /// This works for an election, for zk elect, and for a time lease whose holder uses run. The
+    /// leader gets its grace to stop, and the successor begins after that.
+    ///
+    /// Nothing changes if the named candidate is absent or ineligible, or waits behind one of
+    /// Curator or kazoo. If the leader does not accept in time, zk withdraws the request.
+    Handover(HandoverArgs),
     /// Print who holds a lock, a semaphore or a leadership, and who waits
     ///
     /// For the path of a partitioner, this prints the member that has each item.
     ///
-    /// This also works for the znodes of Curator and kazoo. A leader selector and kazoo's election
-    /// appear as locks. The id is the data of a client's znode, and "since" is its creation.
+    /// This also works for the znodes of Curator and kazoo. Curator's leader selector and kazoo's
+    /// election appear as locks. The id is the data of a client's znode, and "since" is its
+    /// creation.
     ///
     /// zk delete on a holder's znode passes the lock to the next waiter. That does not stop the
     /// holder's process, so stop the process first.

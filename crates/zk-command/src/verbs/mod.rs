@@ -14,7 +14,9 @@ use zk_proto::WatcherType;
 
 use crate::error::{CliError, Result, print_notice, usage_error};
 use crate::output::{CountOutput, Escaped, EventOutput, MessageOutput, Printer, TextOrJson};
-use crate::recipes::{self, counter, discovery, group, holders, jobs, queue, search, task};
+use crate::recipes::{
+    self, counter, discovery, group, handover, holders, jobs, queue, search, task,
+};
 use crate::session::CliSession;
 pub(crate) use args::{Verb, WatchMode};
 
@@ -107,6 +109,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             })?)
         }
         Verb::Group(verb) => group::run_group_verb(session, out, verb).await,
+        Verb::Handover(args) => handover::hand_over(session, out, args).await,
         Verb::Holders { path } => holders::print_holders(session, out, &path).await,
         Verb::Jobs(verb) => jobs::run_jobs_verb(session, out, verb).await,
         Verb::Listquota { path } => quota::list(session, out, &path).await,

@@ -11,6 +11,7 @@ mod dump;
 mod dump_under_change;
 mod file_tools;
 mod first_process;
+mod handover;
 mod holders;
 mod inspect;
 mod jobs;

@@ -24,6 +24,18 @@ export function askToRelease({ path }, holder) {
   return confirmed('Ask to release', holder, question, 'revoke', { path });
 }
 
+/** A button that moves the leadership at `path` to the candidate `to`, or without one to the best of the others. */
+export function handOver(path, who, to) {
+  const text = to === undefined ? 'Step down' : 'Make leader';
+  const question = () => h('p', {}, ...(to === undefined
+    ? ['Ask ', h('code', {}, who), ' to step down? The best of the other candidates then leads.']
+    : ['Hand the leadership over to ', h('code', {}, who), '?']), ' The leader first gets its time to stop.');
+  return button(text, who, () => ask(text, question(), text, async () => {
+    const { id } = await post('hand_over', { path, to });
+    announce(`${id} leads`);
+  }));
+}
+
 const RETRY_EFFECTS = {
   dead: 'goes to the end of the queue, and gets all its attempts again.',
   delayed: 'goes to the end of the queue now, and keeps its count of failed attempts.',

@@ -1,6 +1,6 @@
 // The recipes in the tree: locks, elections, queues, tasks, groups, barriers and configurations.
 
-import { askToRelease, jobButtons, jobQueueButtons, jobStateButtons, numberOf, revisionButtons } from './actions.js';
+import { askToRelease, handOver, jobButtons, jobQueueButtons, jobStateButtons, numberOf, revisionButtons } from './actions.js';
 import { ago, date, get, linkTo, number, pause, plural, repeat } from './api.js';
 import { h, problem, update } from './dom.js';
 
@@ -123,12 +123,16 @@ function entry({ path }, { text, level, tables }) {
 /** Returns the text in a participant's znode, or its session. */
 const nameOf = ({ text, session, name }) => (text !== REVOKED && text) || (session ? `session ${session}` : name);
 
-function contest({ kind, holders, holding, has_uncertain_holder: hasUncertain, waiters, waiting }, holds, waits, nobody) {
+/** A rank is a text, because it can be too large for a number. */
+const withRank = (state, { rank }) => (rank ? `${state}, rank ${rank}` : state);
+
+function contest({ path, kind, holders, holding, has_uncertain_holder: hasUncertain, waiters, waiting }, holds, waits, nobody) {
   const stateOf = (one) => (one.may_be_waiting ? `${holds}, or is the first waiter` : holds);
   // The data of a leader is its name, which other clients read.
   const holderRow = (one) => (one.text === REVOKED
     ? [{ ...one, text: '' }, `${stateOf(one)}, was asked to release`]
-    : [one, stateOf(one), kind !== 'election' && askToRelease(one, nameOf(one))]);
+    : [one, withRank(stateOf(one), one), kind === 'election' ? waiting > 0 && handOver(path, nameOf(one)) : askToRelease(one, nameOf(one))]);
+  const waiterRow = (one) => [one, withRank(waits, one), kind === 'election' && holding > 0 && one.text && handOver(path, one.text, one.text)];
   const lead = holding > 0 ? `${holders[0] ? nameOf(holders[0]) : 'An unknown client'} ${holds}` : nobody;
   const others = holding > 1 ? ` with ${number(holding - 1)} more` : '';
   const held = hasUncertain ? `${number(holding)} or ${number(holding + 1)} permits are taken` : `${lead}${others}`;
@@ -136,7 +140,7 @@ function contest({ kind, holders, holding, has_uncertain_holder: hasUncertain, w
   return {
     level: holderCount > 0 ? 'good' : 'warn',
     text: `${held}${waiting > 0 ? ` · ${number(waiting)} ${waits === 'waits' ? 'waiting' : 'standing by'}` : ''}`,
-    tables: table([...holders.map(holderRow), ...waiters.map((one) => [one, waits])], holderCount + waiting),
+    tables: table([...holders.map(holderRow), ...waiters.map(waiterRow)], holderCount + waiting),
   };
 }
 
@@ -216,17 +220,24 @@ function doubleBarrier({ size, needed, has_begun: hasBegun, members }) {
   return { level: 'good', text: `${text} · ${hasBegun ? 'a round is in progress' : waits}`, tables };
 }
 
-function timeLease({ leases }) {
+function timeLease({ path, leases, takers }) {
   const held = leases.filter((lease) => lease.end_ms > Date.now());
-  if (held.length === 0) return { level: '', text: 'Free' };
+  if (held.length + takers.length === 0) return { level: '', text: 'Free' };
+  const canMove = takers.length > 0 && held.length === 1 && held[0].is_running && held[0].path === `${path}/lease_holder`;
+  const rows = [
+    ...held.map((lease) => [lease, `has it until ${date(lease.end_ms)}`, canMove && handOver(path, lease.id)]),
+    ...takers.map((taker) => [taker, withRank('waits', taker), canMove && handOver(path, taker.id, taker.id)]),
+  ];
+  const holders = held.length === 1 ? `${held[0].id} has it until ${date(held[0].end_ms)}` : plural(held.length, 'holder');
   return {
-    level: 'good',
-    text: held.length === 1 ? `${held[0].id} has it until ${date(held[0].end_ms)}` : plural(held.length, 'holder'),
+    level: held.length > 0 ? 'good' : 'warn',
+    text: `${holders}${takers.length > 0 ? ` · ${number(takers.length)} waiting` : ''}`,
     tables: h('div', { class: 'scroll' }, h('table', { 'aria-label': 'Holders' },
-      h('thead', {}, h('tr', {}, ['Holder', 'Until'].map((name) => h('th', { scope: 'col' }, name)))),
-      h('tbody', {}, held.map((lease) => h('tr', { 'data-key': lease.path },
-        h('td', { class: 'text' }, lease.id),
-        h('td', {}, date(lease.end_ms))))))),
+      h('thead', {}, h('tr', {}, ['Client', 'State', ...(canMove ? ['Actions'] : [])].map((name) => h('th', { scope: 'col' }, name)))),
+      h('tbody', {}, rows.map(([client, state, action]) => h('tr', { 'data-key': client.path },
+        h('td', { class: 'text' }, client.id),
+        h('td', {}, state),
+        canMove && h('td', {}, h('div', { class: 'row-actions' }, action))))))),
   };
 }
 

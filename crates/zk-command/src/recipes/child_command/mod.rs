@@ -99,6 +99,11 @@ pub(crate) struct ChildArgs {
 }
 
 impl ChildArgs {
+    /// The time that the command gets to end, while zk still holds the lock.
+    pub(crate) fn signal_grace(&self) -> Duration {
+        self.grace.unwrap_or(DEFAULT_GRACE_MAX)
+    }
+
     /// A scheduled job must also run if the servers are just restarting.
     pub(crate) fn connect_options(&self, options: &GlobalOptions) -> GlobalOptions {
         GlobalOptions {
@@ -108,6 +113,9 @@ impl ChildArgs {
         }
     }
 }
+
+/// The environment variable with the znode of the lock.
+pub(crate) const NODE_VARIABLE: &str = "ZK_NODE";
 
 /// The exit codes are the same as those of `timeout(1)`.
 pub(crate) const EXIT_ZK_FAILED: u8 = 125;
@@ -143,6 +151,8 @@ pub(crate) enum Interruption {
     Timeout,
     #[error("the lock may have been lost while the command ran")]
     Loss,
+    #[error("an operator has handed the leadership over")]
+    Handover,
     #[error("the command has tried to read from the terminal")]
     Terminal,
     #[error("a process that supervises the command has died")]
@@ -160,6 +170,8 @@ pub(crate) struct CommandRunner<'a> {
     timeout: Option<Duration>,
     /// After a signal or the timeout, the command itself gets SIGKILL after this time.
     kill_delay: Option<Duration>,
+    /// Whether the command ends when the term should stop.
+    accepts_handovers: bool,
 }
 
 impl<'a> CommandRunner<'a> {
@@ -186,14 +198,21 @@ impl<'a> CommandRunner<'a> {
             safety_margin,
             timeout: None,
             kill_delay: None,
+            accepts_handovers: false,
         }
+    }
+
+    /// Ends the command when an operator hands the leadership over.
+    pub(crate) const fn with_handovers(mut self) -> Self {
+        self.accepts_handovers = true;
+        self
     }
 
     /// Ends each command after `timeout`, and kills one that outlasts its grace after a signal.
     pub(crate) fn with_time_limits(self, timeout: Option<Duration>) -> Self {
         Self {
             timeout,
-            kill_delay: Some(self.args.grace.unwrap_or(DEFAULT_GRACE_MAX)),
+            kill_delay: Some(self.args.signal_grace()),
             ..self
         }
     }
@@ -210,7 +229,7 @@ impl<'a> CommandRunner<'a> {
         }
         let mut variables = variables.to_vec();
         variables.push(("ZK_TOKEN", term.token().to_string()));
-        variables.push(("ZK_NODE", term.path().to_owned()));
+        variables.push((NODE_VARIABLE, term.path().to_owned()));
         let jobs = JobControlSignals::listen()?;
         let mut supervisor = Supervisor::start(self.args.foreground, &variables)?;
         supervisor.send(&self.plan(term)).await;
@@ -230,7 +249,7 @@ impl<'a> CommandRunner<'a> {
             json: self.json,
             lease_end: self.lease_end(term),
             loss_grace: grace.unwrap_or(default_grace(self.safety_margin)),
-            signal_grace: grace.unwrap_or(DEFAULT_GRACE_MAX),
+            signal_grace: self.args.signal_grace(),
             timeout: self.timeout,
             kill_delay: self.kill_delay,
         }
@@ -246,6 +265,7 @@ impl<'a> CommandRunner<'a> {
     ) -> Result<CommandEnd> {
         let session = term.session();
         let (mut code, mut interruption) = (None, None);
+        let mut awaits_handover = self.accepts_handovers;
         loop {
             let lease_changed = wait_for_validity_change(session.as_ref());
             let is_held = self.send_lease(supervisor, term).await;
@@ -266,6 +286,10 @@ impl<'a> CommandRunner<'a> {
                     supervisor.send(&Order::Terminate(Interruption::HelperDied)).await;
                 },
                 _ = term.ended(), if is_held => {}
+                () = term.stopping(), if is_held && awaits_handover => if term.is_held() {
+                    awaits_handover = false;
+                    supervisor.send(&Order::HandOver).await;
+                },
                 () = lease_changed, if is_held => {}
             }
         }
@@ -305,6 +329,7 @@ impl<'a> CommandRunner<'a> {
         let what = match reason {
             Interruption::Signal | Interruption::Killed | Interruption::Timeout => return,
             Interruption::Loss => return self.report_loss(term, "ending the command"),
+            Interruption::Handover => "an operator hands the leadership over",
             Interruption::Terminal => {
                 "the command tries to read from the terminal, which needs --foreground"
             }

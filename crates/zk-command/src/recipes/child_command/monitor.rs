@@ -138,6 +138,10 @@ impl<'a> Monitor<'a> {
                 let signal = Signal::from_named_raw(number).unwrap_or(Signal::TERM);
                 self.interrupt(signal, Interruption::Signal, now);
             }
+            Order::HandOver => {
+                self.interrupt(Signal::TERM, Interruption::Handover, now);
+                self.kill_after(now, self.plan.signal_grace);
+            }
             Order::Stop => self.send_signal(Signal::STOP),
             Order::Continue if now < self.plan.lease_end => self.send_signal(Signal::CONT),
             // The end of the lease decides whether the command may still run.

@@ -48,6 +48,8 @@ pub(super) enum Order {
     Terminate(Interruption),
     /// Passes on a signal that zk has received.
     Signal(i32),
+    /// Sends SIGTERM, and SIGKILL after the grace period of a signal.
+    HandOver,
     Stop,
     Continue,
 }
