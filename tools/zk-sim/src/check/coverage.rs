@@ -174,6 +174,8 @@ pub enum CoveragePoint {
     RecipeAgentLeft,
     RecipeWorkAssigned,
     RecipeTaskContinued,
+    RecipeHandedOver,
+    RecipeLeaderStalled,
     RecipeChangeCommitted,
     RecipeChangeAborted,
 }

@@ -15,6 +15,7 @@ pub(crate) mod locks;
 pub(crate) mod members;
 pub(crate) mod queues;
 pub(crate) mod shared_work;
+mod steering;
 pub(crate) mod values;
 
 use clap::ValueEnum;
@@ -63,7 +64,8 @@ pub enum RecipeWorkload {
     TwoPhaseCommit,
     CronJob,
     JobQueue,
-    /// `LeaderLatch::run` and `LeaderSelector::run`, with candidates that stay until the end.
+    /// `LeaderLatch::run` and `LeaderSelector::run`, with candidates that stay until the end. One
+    /// election has ranks, handovers and watchdogs.
     Elections,
 }
 
@@ -85,7 +87,10 @@ impl RecipeWorkload {
             Self::MultiLock => task.spawn(locks::use_multi_lock),
             Self::Semaphore => (0..3).for_each(|_| task.spawn(locks::use_semaphore)),
             Self::LeaderSelector => task.spawn(locks::use_leader_selector),
-            Self::TimeLease => task.spawn(locks::use_time_lease),
+            Self::TimeLease => {
+                task.spawn(locks::use_time_lease);
+                steering::start_lease(task);
+            }
             Self::WorkerIds => task.spawn(locks::use_worker_ids),
             Self::Barrier => barriers::start_barrier(task),
             Self::DoubleBarrier => task.spawn_background(barriers::use_double_barrier),
@@ -107,7 +112,10 @@ impl RecipeWorkload {
             Self::TwoPhaseCommit => commit::start(task),
             Self::CronJob => cron::start(task),
             Self::JobQueue => jobs::start(task),
-            Self::Elections => shared_work::start_elections(task),
+            Self::Elections => {
+                shared_work::start_elections(task);
+                steering::start_election(task);
+            }
         }
     }
 }

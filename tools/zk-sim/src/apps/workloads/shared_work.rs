@@ -25,7 +25,7 @@ const ELECTION_PATHS: [&str; 4] = ["/election-1", "/election-2", "/election-3", 
 const PARTITIONER_PATH: &str = "/partitioner";
 const TASK_POOL_PATH: &str = "/pool";
 /// The only item of an election.
-const LEADERSHIP: &str = "leadership";
+pub(super) const LEADERSHIP: &str = "leadership";
 /// The names of the partitions and of the tasks. A simulation uses the first ones.
 const WORK_NAMES: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
 /// The time between two reports of a holder.
@@ -33,11 +33,15 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// A candidate waits at least this long if its handler requests a delay.
 const LEADER_DELAY_MIN: Duration = Duration::from_millis(50);
 
-/// Each report but the first two has the name of an item, and the token of its holder.
+/// A text and a number in a report are the name of an item, and the token of its holder.
 #[derive(Debug, Clone)]
 pub(crate) enum WorkReport {
     /// The application takes part in the work on these items.
     Joined(&'static [&'static str]),
+    /// An operator has moved the leadership.
+    HandedOver,
+    /// A watchdog has ended a term.
+    Stalled,
     Began(String, i64),
     Ended(String, i64),
     /// A worker continues a task at this position.
@@ -325,7 +329,7 @@ impl WorkMember {
 }
 
 /// Reports that the application holds an item, until the term ends or the future is dropped.
-async fn report_holding(task: AppTask, path: &'static str, name: &str, term: &Term) {
+pub(super) async fn report_holding(task: AppTask, path: &'static str, name: &str, term: &Term) {
     let resource = HeldResource::exclusive(format!("{path}/{name}"), term.token());
     task.report(AppReport::Work(
         path,

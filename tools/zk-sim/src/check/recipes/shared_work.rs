@@ -25,6 +25,8 @@ impl WorkChecker {
                 self.names = names;
                 Ok(None)
             }
+            WorkReport::HandedOver => Ok(Some(CoveragePoint::RecipeHandedOver)),
+            WorkReport::Stalled => Ok(Some(CoveragePoint::RecipeLeaderStalled)),
             WorkReport::Began(name, token) => {
                 work.insert((name, token));
                 Ok(Some(CoveragePoint::RecipeWorkAssigned))
