@@ -94,6 +94,15 @@ impl ProcessTimeline {
         self.signal(name, Signal::CONT, "<-- kill -CONT")
     }
 
+    /// Returns whether a process still runs.
+    ///
+    /// # Errors
+    /// An error if no process has this name.
+    pub fn is_running(&mut self, name: &str) -> anyhow::Result<bool> {
+        let process = self.processes.get_mut(name).context("no such process")?;
+        Ok(process.try_wait()?.is_none())
+    }
+
     fn pid(&self, name: &str) -> anyhow::Result<Pid> {
         let process = self.processes.get(name).and_then(Child::id);
         let pid = process.and_then(|id| Pid::from_raw(id.try_into().ok()?));

@@ -72,6 +72,21 @@ async fn a_worker_takes_over_from_a_master_that_is_killed_or_paused() {
 }
 
 #[tokio::test]
+async fn the_most_advanced_replica_takes_over_and_an_agent_restarts_without_a_failover() {
+    let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_failover"), &[]);
+    for text in [
+        "db-1      <-- crashes",
+        "db-3      is the primary",
+        "db-2      is the primary",
+        "has taken writes all the time",
+        "one primary at a time",
+    ] {
+        read_until(&mut lines, text).await;
+    }
+    assert_exits_successfully(child).await;
+}
+
+#[tokio::test]
 async fn a_service_keeps_its_last_valid_settings_until_the_publisher_rolls_back() {
     let (child, mut lines) = start_example(env!("CARGO_BIN_EXE_config_center"), &[]);
     for text in [

@@ -21,6 +21,7 @@ mod mixed;
 mod observer_masters;
 mod protection;
 mod quarantine;
+mod ranks;
 pub(crate) mod recipes;
 mod reconfig;
 mod scenarios;

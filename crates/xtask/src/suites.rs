@@ -50,7 +50,7 @@ pub(crate) fn run_suite(suite: Suite, arguments: &[String]) -> Result<()> {
     }
 
     tools::require_tools(&[KERBEROS_HEADERS])?;
-    let binaries = build_binaries(SUITES_PROFILE, &["zk-server", "zk"])?;
+    let binaries = build_binaries(SUITES_PROFILE, &["zk-server", "zk", "failover"])?;
     let mut tests = suite_command(profile, &binaries);
     match suite {
         Suite::E2e => {
