@@ -129,7 +129,11 @@ impl Candidacy {
                 let started_at = now();
                 let handler = GuardedHandler::spawn(path, leader?, &mut handler);
                 let (end, held) = handler.wait_for_end(&shutdown).await;
-                let restart = policy.on_end(WorkEnd::from(&end), now() - started_at, now());
+                let end = match held.term().is_end_planned() {
+                    true => WorkEnd::after_handover(&end),
+                    false => WorkEnd::from(&end),
+                };
+                let restart = policy.on_end(end, now() - started_at, now());
                 delay = restart.delay;
                 release_after_handler(held).await;
             }

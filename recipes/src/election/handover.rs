@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The leader accepts a request with a write at version 0. So either the acceptance or the
-//! withdrawal succeeds, and a withdrawn request has no later effect.
+//! withdrawal succeeds, and a withdrawn request has no later effect. The leader also refuses a
+//! request after its timeout, because a killed operator cannot withdraw it.
 
 use std::time::Duration;
 
@@ -95,6 +96,7 @@ impl Handover<'_> {
         let record = HandoverRecord {
             leader_token: leader.participant.token,
             to: self.to.map(str::to_owned),
+            timeout: deadline.saturating_duration_since(now()),
             accepted: None,
         };
         let directory = succession.control_directory(self.path)?;

@@ -43,8 +43,9 @@ pub enum HandoverError {
         /// The id of the candidate that would lead first.
         id: String,
     },
-    /// The leader has not accepted the request in time, and the caller has withdrawn it.
-    #[error("the leader {} has not reacted in time, and stays", Escaped(id))]
+    /// The leader has not accepted the request in time, and the caller has withdrawn it. The
+    /// leader may hang, or may already be stepping down for another request.
+    #[error("the leader {} has not accepted the request in time", Escaped(id))]
     #[non_exhaustive]
     TimedOut {
         /// The id of the leader.

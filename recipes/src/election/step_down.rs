@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tracing::info;
 use zk_client::Handle;
+use zk_proto::path::parent_of;
 
 use super::control::{ControlDirectory, encode_record};
 use super::succession::{Candidate, Succession};
@@ -15,6 +16,7 @@ use crate::error::{Result, is_applied};
 use crate::guard::term::Term;
 use crate::layout::{HandoverAcceptance, HandoverRecord, StoredHandover, read_handovers};
 use crate::support::attempts::{Attempt, repeat};
+use crate::support::clock::{from_unix_ms, try_read_ensemble_clock, wall_clock_now};
 
 /// Answers the requests for the end of one term.
 pub(crate) struct HandoverListener<'a> {
@@ -58,10 +60,16 @@ impl HandoverListener<'_> {
         };
 
         let succession = Succession::read(self.zk, self.path).await?;
+        let zk = self.zk.with_markers_down_to(parent_of(self.path));
+        let time = try_read_ensemble_clock(&zk)
+            .await?
+            .unwrap_or_else(wall_clock_now);
+        let age = time.duration_since(from_unix_ms(request.created_ms));
+        let is_in_time = age.unwrap_or_default() <= request.record.timeout;
         let leader = succession.leader.as_ref();
         let leads = leader.is_some_and(|leader| leader.participant.token == self.term.token());
         match succession.find_successor(request.record.to.as_deref()) {
-            Ok(successor) if leads => {
+            Ok(successor) if leads && is_in_time => {
                 if self.accept(request, &succession, successor).await? {
                     return Ok(Attempt::Done(Some(successor.key.clone())));
                 }

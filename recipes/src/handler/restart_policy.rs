@@ -36,8 +36,20 @@ pub(crate) enum WorkEnd {
     Released,
     /// The guard was lost or recalled.
     Lost,
+    /// The leader has stepped down on request.
+    HandedOver,
     /// An ACL has kept this member from beginning. The request has a backoff of its own.
     Refused,
+}
+
+impl WorkEnd {
+    /// The end of a handler after a handover. A delay that it has asked for still applies.
+    pub(crate) fn after_handover(end: &AttemptEnd) -> Self {
+        match Self::from(end) {
+            Self::Failed(advice) => Self::Failed(advice),
+            _ => Self::HandedOver,
+        }
+    }
 }
 
 impl From<&LossReason> for WorkEnd {
@@ -133,7 +145,7 @@ impl RestartPolicy {
                 (self.delay_campaign(end, run_time, now).max(cooldown), false)
             }
             WorkKind::Assigned => match end {
-                WorkEnd::Lost => (Duration::ZERO, false),
+                WorkEnd::Lost | WorkEnd::HandedOver => (Duration::ZERO, false),
                 WorkEnd::Refused => (Duration::ZERO, self.count_failure()),
                 WorkEnd::Done | WorkEnd::Failed(RetryAdvice::Snooze(_)) => {
                     (self.begin_backoff(now), false)
@@ -147,8 +159,11 @@ impl RestartPolicy {
     }
 
     fn delay_campaign(&mut self, end: WorkEnd, run_time: Duration, now: Instant) -> Duration {
-        let WorkEnd::Failed(advice) = end else {
-            return TERM_INTERVAL_MIN.saturating_sub(run_time);
+        let advice = match end {
+            WorkEnd::Failed(advice) => advice,
+            // The operator may want to hand the leadership back at once.
+            WorkEnd::HandedOver => return Duration::ZERO,
+            _ => return TERM_INTERVAL_MIN.saturating_sub(run_time),
         };
         match advice.delay() {
             Some(delay) => delay.max(BACKOFF_MIN),
@@ -172,7 +187,7 @@ impl RestartPolicy {
 
 #[cfg(test)]
 mod tests {
-    use WorkEnd::{Done, Failed, Lost, Refused, Released};
+    use WorkEnd::{Done, Failed, HandedOver, Lost, Refused, Released};
 
     use super::*;
     use crate::support::clock::now;
@@ -198,6 +213,7 @@ mod tests {
             (Done, 300, 700, false),
             (Released, 0, 1000, false),
             (Lost, 2000, 0, false),
+            (HandedOver, 0, 0, false),
             (ERROR, 0, 50, false),
             (PERMANENT, 0, 100, false),
             (RETRY_AFTER_5_S, 0, 5000, false),

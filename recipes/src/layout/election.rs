@@ -7,7 +7,7 @@
 //!  <parent>/.zk-election-<name>   the control directory of the election <parent>/<name>
 //!  <path>/.zk-takers              the control directory of a lease
 //!    _c_<uuid>-rank               ephemeral; {"candidate": "…", "rank": 7}
-//!    _c_<uuid>-handover           ephemeral; {"leader_token": 23, "to": "host-2",
+//!    _c_<uuid>-handover           ephemeral; {"leader_token": 23, "to": "host-2", "timeout": "10s",
 //!                                             "accepted": {"successor": "…", "grace": "5s"}}
 //! ```
 //!
@@ -142,6 +142,9 @@ pub(crate) struct HandoverRecord {
     pub(crate) leader_token: FencingToken,
     /// The id of the candidate that should lead.
     pub(crate) to: Option<String>,
+    /// For how long after its creation the request counts. Its client may be killed meanwhile.
+    #[serde(with = "humantime_serde")]
+    pub(crate) timeout: Duration,
     /// The leader adds this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) accepted: Option<HandoverAcceptance>,
@@ -161,6 +164,7 @@ pub(crate) struct HandoverAcceptance {
 #[derive(Debug)]
 pub(crate) struct StoredHandover {
     pub(crate) path: String,
+    pub(crate) created_ms: i64,
     pub(crate) record: HandoverRecord,
 }
 
@@ -178,8 +182,13 @@ pub(crate) async fn read_ranks(zk: &Handle, directory: &str) -> Result<Vec<Store
 }
 
 pub(crate) async fn read_handovers(zk: &Handle, directory: &str) -> Result<Vec<StoredHandover>> {
-    let parse =
-        |path, node: &Node| parse_record(node).map(|record| StoredHandover { path, record });
+    let parse = |path, node: &Node| {
+        Some(StoredHandover {
+            path,
+            created_ms: node.stat.ctime,
+            record: parse_record(node)?,
+        })
+    };
     read_records(zk, directory, HANDOVER_LABEL, parse).await
 }
 

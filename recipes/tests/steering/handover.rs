@@ -133,7 +133,7 @@ async fn a_request_that_has_timed_out_has_no_later_effect() {
         };
         assert_eq!(
             error.to_string(),
-            "the leader a has not reacted in time, and stays"
+            "the leader a has not accepted the request in time"
         );
         assert_eq!(error.outcome(), Outcome::NotApplied);
 
@@ -144,6 +144,32 @@ async fn a_request_that_has_timed_out_has_no_later_effect() {
                 .is_none()
         );
         assert_eq!(named.latch.participants().await.unwrap(), before);
+    }
+}
+
+#[tokio::test]
+async fn the_request_of_a_killed_operator_ends_with_its_timeout() {
+    let (_server, zk, operator) = start_direct_and_proxied().await;
+    let leader = lead(&zk, "a").await;
+    let _next = WaitingLatch::start(&zk, "b", None).await;
+    let (_, woken) = zk.exists(leader.path()).watched().await.unwrap();
+    let view = LeaderView::new(&operator.zk, ELECTION);
+    let mut request = Box::pin(view.hand_over(None, SHORT_TIMEOUT));
+    tokio::select! {
+        result = &mut request => panic!("{result:?}"),
+        event = or_timeout(woken) => event.unwrap(),
+    };
+    // The ensemble's clock decides, so this needs real time.
+    tokio::time::sleep(SHORT_TIMEOUT + Duration::from_millis(10)).await;
+
+    let directory = "/.zk-election-election";
+    let refused = async {
+        let list = async || zk.children(directory).optional().await.unwrap();
+        while list().await.is_some_and(|list| !list.names.is_empty()) {}
+    };
+    tokio::select! {
+        () = leader.stopping() => panic!("the leader has accepted"),
+        () = or_timeout(refused) => {}
     }
 }
 

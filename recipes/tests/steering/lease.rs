@@ -320,3 +320,38 @@ async fn a_rival_that_has_seen_an_outage_leaves_the_lease_to_its_holder_for_a_wh
     skip_time(Duration::from_secs(90));
     assert!(taking.try_acquire().await.unwrap().is_some());
 }
+
+#[tokio::test]
+async fn a_taker_that_becomes_ineligible_during_its_write_frees_the_lease() {
+    let (server, zk) = start_with_client().await;
+    let client = ProxiedClient::connect(&server).await;
+    let holder = lease(&zk, "a").try_acquire().await.unwrap().unwrap();
+    let keeping = options().keep_on_shutdown(true);
+    let taker = TimeLease::with_options(&client.zk, LEASE, "b", DURATION, keeping);
+    taker.set_rank(Some(2));
+    let mut run = LeaseRun::start(taker.clone());
+    wait_for_taker(&zk, "b", Some(2)).await;
+    let mut rival = start_taker(&zk, "c", Some(1)).await;
+
+    let lost_request = client.proxy.drop_request(OpCode::MULTI);
+    let outage = client.proxy.stall_new_connections();
+    holder.release().await.unwrap();
+    or_timeout(lost_request.wait_until_triggered()).await;
+    taker.set_rank(None);
+    drop(outage);
+    client.proxy.cut_connections();
+    assert!(rival.next_term().await.is_held());
+    assert!(run.guards.try_recv().is_err());
+}
+
+#[tokio::test]
+async fn a_running_term_ends_with_its_client_and_leaves_the_lease_reserved() {
+    let (server, zk) = start_with_client().await;
+    let old = connect_to(&server).await;
+    let mut run = LeaseRun::start(lease(&old, "a"));
+    let guard = run.next_term().await;
+    old.detach(Duration::MAX).await.unwrap();
+    assert!(or_timeout(run.task).await.unwrap().unwrap_err().is_closed());
+    assert!(!guard.is_held());
+    assert!(lease(&zk, "b").try_acquire().await.unwrap().is_none());
+}

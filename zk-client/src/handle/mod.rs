@@ -624,7 +624,8 @@ impl Client {
     ///
     /// The terms of the session's guards end, and the client deletes the znodes with which recipes
     /// hold something, wait, share work or report. Other ephemeral znodes stay, also those of a
-    /// `Group`, a `Registry` and a `PersistentNode`.
+    /// `Group`, a `Registry` and a `PersistentNode`. A `TimeLease` stays reserved, and only the
+    /// term of its `run` ends.
     ///
     /// # Errors
     /// [`ErrorKind::SessionEnded`] if there is no session to hand over. [`ErrorKind::Timeout`] if

@@ -44,7 +44,12 @@ pub(super) fn is_held(lease: &LeaseReport) -> bool {
 impl Printable for LeasesReport {
     fn write_text(&self, out: &mut dyn Write) -> io::Result<()> {
         let holding = self.holders.len();
-        writeln!(out, "time lease {}: {holding} holding", self.path)?;
+        let waiting = self.waiters.len();
+        write!(out, "time lease {}: {holding} holding", self.path)?;
+        match waiting {
+            0 => writeln!(out)?,
+            _ => writeln!(out, ", {waiting} waiting")?,
+        }
         for lease in &self.holders {
             // Any client can write the id, so it must not control the terminal.
             let id = lease.id.replace(char::is_control, " ");
@@ -60,7 +65,6 @@ impl Printable for LeasesReport {
             }
             writeln!(out, "since    {}", format_date(waiter.since_ms))?;
         }
-        let waiting = self.waiters.len();
         if waiting > WAITERS_SHOWN_MAX {
             writeln!(out, "\n--json lists all {waiting} waiters")?;
         }

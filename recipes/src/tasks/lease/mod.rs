@@ -190,6 +190,8 @@ impl TimeLease {
     /// [handover](crate::LeaderView::hand_over). After a loss, or with
     /// [`keep_on_shutdown`](TimeLeaseOptions::keep_on_shutdown), the lease stays reserved.
     ///
+    /// If the client is closed or detached, the term ends at once, and the lease stays reserved.
+    ///
     /// At its start, this call takes the lease over from another process with the same id. That
     /// process then waits like any other client.
     ///

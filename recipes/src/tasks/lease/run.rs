@@ -12,13 +12,13 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
-use futures::future::{join, try_join_all};
+use futures::future::{join3, try_join_all};
 use rand::RngExt;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-use zk_client::{Node, SessionRef};
+use zk_client::{Node, SessionEnd, SessionRef};
 use zk_proto::path::parent_of;
 
 use super::taker::{LeaseTaker, read_takers};
@@ -70,8 +70,7 @@ where
             let record;
             let wait = run.clone().wait(taker, delay, shutdown.token.clone());
             (taker, record) = run_beside_session(&lease.zk, wait.boxed()).await?;
-            // The lease can arrive together with the signal.
-            let Some(record) = record.filter(|_| !shutdown.token.is_cancelled()) else {
+            let Some(record) = record else {
                 break;
             };
             let started_at = now();
@@ -132,9 +131,9 @@ impl LeaseRun {
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
         let lease = &self.lease;
-        if !lease.eligibility.is_eligible() {
-            // The work of the previous process may count on the rest of a kept lease.
-            if !lease.options.keep_on_shutdown {
+        // The lease can arrive together with the signal, or with the end of the eligibility.
+        if shutdown.token.is_cancelled() || !lease.eligibility.is_eligible() {
+            if !(lease.options.keep_on_shutdown && record.is_continued) {
                 self.release().boxed().await;
             }
             return WorkEnd::Released;
@@ -166,7 +165,9 @@ impl LeaseRun {
                 warn!(path, %error, "cannot give the lease to the successor");
             }
             self.release().boxed().await;
-        } else if !is_lost && !shutdown.token.is_cancelled() {
+            return WorkEnd::after_handover(&end);
+        }
+        if !is_lost && !shutdown.token.is_cancelled() {
             self.release().boxed().await;
         }
         WorkEnd::from(&end)
@@ -180,7 +181,14 @@ impl LeaseRun {
                 term.first_part().plan_handover();
             }
         };
-        let _ended = term.run(join(self.keep_renewing(&term, end), listen)).await;
+        // A closed client can neither renew the lease, nor see that another process has taken it.
+        let end_with_client = async {
+            let closed = wait_for_close(&self.lease.zk).await;
+            let session_end = closed.session_end().unwrap_or(SessionEnd::Closed);
+            term.end(LossReason::SessionEnded(session_end));
+        };
+        let upkeep = join3(self.keep_renewing(&term, end), listen, end_with_client);
+        let _ended = term.run(upkeep).await;
     }
 
     async fn keep_renewing(&self, term: &Term, mut reserved_until: SystemTime) {

@@ -70,6 +70,8 @@ pub(super) struct WrittenRecord {
     pub(super) end: FixedDeadline,
     pub(super) end_for_others: SystemTime,
     pub(super) session: SessionRef,
+    /// Whether an earlier term of this id had the lease, so that its work may count on the rest.
+    pub(super) is_continued: bool,
 }
 
 /// The result of one attempt to get a lease.
@@ -290,6 +292,11 @@ impl LeaseWriter<'_> {
             _ => return Ok(Attempt::Done(None)),
         };
 
+        let old_record = old.as_ref().map(LeaseRecord::from_node).transpose()?;
+        let was_offer = old_record
+            .and_then(|it| it.zk_write)
+            .is_some_and(|it| it.is_offer);
+
         let end = FixedDeadline::after(self.lease.duration);
         let ensemble_end = ensemble.latest_now() + self.lease.duration;
         let end_for_others = end.time_of_day().max(ensemble_end) + self.lease.options.skew;
@@ -346,6 +353,7 @@ impl LeaseWriter<'_> {
             end,
             end_for_others,
             session: zk.clone(),
+            is_continued: earlier_clock < reserved_until && !was_offer,
         })))
     }
 }
