@@ -73,7 +73,9 @@ async fn wait_for_candidate(zk: &Client, id: &str, rank: Option<u64>) {
     let observer = LeaderLatch::new(zk, ELECTION, "");
     let is_listed = async || {
         let participants = observer.participants().await.unwrap();
-        participants.iter().any(|it| it.id == id && it.rank == rank)
+        participants
+            .iter()
+            .any(|client| client.id == id && client.rank == rank)
     };
     with_timeout("the candidate has joined", async {
         while !is_listed().await {

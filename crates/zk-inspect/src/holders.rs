@@ -152,7 +152,7 @@ async fn add_ranks(zk: &dyn TreeReader, path: &str, nodes: &mut [RecipeNode]) ->
     let has_ranks = nodes
         .iter()
         .map(kind)
-        .any(|it| it == Some(CandidateKind::Ranked));
+        .any(|kind| kind == Some(CandidateKind::Ranked));
     let Some(directory) = control_directory_of_election(path).filter(|_| has_ranks) else {
         return Ok(());
     };

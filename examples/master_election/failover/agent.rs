@@ -9,13 +9,13 @@ use zk_recipes::tasks::{TimeLeaseGuard, TimeLeaseOptions};
 use zk_recipes::{JobError, TimeLease};
 
 use crate::LEASE_PATH;
-use crate::database::Database;
+use crate::database::DatabaseServer;
 
 const LEASE_DURATION: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs until SIGTERM. If the database is the primary then, it stays the primary.
-pub(crate) async fn run(servers: &str, database: Database) -> anyhow::Result<()> {
+pub(crate) async fn run(servers: &str, database: DatabaseServer) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate())?;
     let zk = Client::connect(servers).await?;
     let options = TimeLeaseOptions::default()
@@ -40,7 +40,7 @@ pub(crate) async fn run(servers: &str, database: Database) -> anyhow::Result<()>
 
 /// After an error, the database may take writes until its deadline. So this keeps the lease, until
 /// the watchdog ends the term at that time.
-async fn keep_primary(database: Database, term: TimeLeaseGuard) -> Result<(), JobError> {
+async fn keep_primary(database: DatabaseServer, term: TimeLeaseGuard) -> Result<(), JobError> {
     println!("has the lease, with token {}", term.token());
     if let Err(error) = allow_writes(&database, &term).await {
         eprintln!("cannot control the database: {error}");
@@ -49,7 +49,7 @@ async fn keep_primary(database: Database, term: TimeLeaseGuard) -> Result<(), Jo
     Ok(())
 }
 
-async fn allow_writes(database: &Database, term: &TimeLeaseGuard) -> anyhow::Result<()> {
+async fn allow_writes(database: &DatabaseServer, term: &TimeLeaseGuard) -> anyhow::Result<()> {
     loop {
         term.watchdog(LEASE_DURATION);
         database.promote(term.token(), term.valid_until())?;

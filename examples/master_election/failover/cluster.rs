@@ -5,21 +5,25 @@ use std::path::Path;
 
 use anyhow::ensure;
 
-use crate::database::Database;
+use crate::database::DatabaseServer;
 
 /// The databases. The primary adds a row in each step, and the replicas copy it at once.
 #[derive(Debug)]
-pub(crate) struct Cluster {
-    databases: Vec<Database>,
+pub(crate) struct SimulatedCluster {
+    databases: Vec<DatabaseServer>,
     positions: BTreeMap<String, u64>,
     /// The databases that neither copy nor add rows.
     disconnected: BTreeSet<String>,
     committed_rows: u64,
 }
 
-impl Cluster {
+impl SimulatedCluster {
     pub(crate) fn create(directory: &Path, names: &[&str]) -> anyhow::Result<Self> {
-        let databases = Vec::from_iter(names.iter().map(|name| Database::new(directory, name)));
+        let databases = Vec::from_iter(
+            names
+                .iter()
+                .map(|name| DatabaseServer::new(directory, name)),
+        );
         for database in &databases {
             database.write_position(0)?;
             database.demote()?;

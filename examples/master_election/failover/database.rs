@@ -14,7 +14,7 @@ use zk_recipes::FencingToken;
 
 /// One database server.
 #[derive(Debug, Clone)]
-pub(crate) struct Database {
+pub(crate) struct DatabaseServer {
     pub(crate) name: String,
     directory: PathBuf,
 }
@@ -22,12 +22,12 @@ pub(crate) struct Database {
 /// The permission to take writes. The database stops them by itself at the deadline, because its
 /// agent may have crashed or lost its network.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Promotion {
+pub(crate) struct WritePermission {
     pub(crate) token: FencingToken,
     pub(crate) deadline: SystemTime,
 }
 
-impl Database {
+impl DatabaseServer {
     pub(crate) fn new(directory: impl Into<PathBuf>, name: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -48,18 +48,18 @@ impl Database {
     #[expect(clippy::disallowed_methods, reason = "a lease ends by the clock")]
     pub(crate) fn promote(&self, token: FencingToken, deadline: Instant) -> anyhow::Result<()> {
         let deadline = SystemTime::now() + (deadline - Instant::now());
-        self.replace_file("promotion", &Some(Promotion { token, deadline }))
+        self.replace_file("promotion", &Some(WritePermission { token, deadline }))
     }
 
     /// Stops the writes at once.
     pub(crate) fn demote(&self) -> anyhow::Result<()> {
-        self.replace_file("promotion", &None::<Promotion>)
+        self.replace_file("promotion", &None::<WritePermission>)
     }
 
     /// Returns `None` if the database takes no writes.
     #[expect(clippy::disallowed_methods, reason = "a lease ends by the clock")]
-    pub(crate) fn read_promotion(&self) -> anyhow::Result<Option<Promotion>> {
-        let promotion: Option<Promotion> = read_json(&self.file("promotion"))?;
+    pub(crate) fn read_promotion(&self) -> anyhow::Result<Option<WritePermission>> {
+        let promotion: Option<WritePermission> = read_json(&self.file("promotion"))?;
         Ok(promotion.filter(|promotion| SystemTime::now() < promotion.deadline))
     }
 

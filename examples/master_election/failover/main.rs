@@ -15,8 +15,8 @@ use zk_client::Client;
 use zk_examples::ProcessTimeline;
 use zk_recipes::{LeaderView, TimeLease};
 
-use crate::cluster::Cluster;
-use crate::database::Database;
+use crate::cluster::SimulatedCluster;
+use crate::database::DatabaseServer;
 
 const LEASE_PATH: &str = "/examples/failover/primary";
 /// The time in which the primary adds one row.
@@ -29,7 +29,9 @@ async fn main() -> anyhow::Result<()> {
     let servers = &*servers.addresses;
     match role[..] {
         [] => FailoverDemo::new(servers).await?.run().await,
-        ["agent", directory, name] => agent::run(servers, Database::new(directory, name)).await,
+        ["agent", directory, name] => {
+            agent::run(servers, DatabaseServer::new(directory, name)).await
+        }
         _ => bail!("usage: failover [SERVERS [agent DIRECTORY NAME]]"),
     }
 }
@@ -39,7 +41,7 @@ struct FailoverDemo {
     servers: String,
     zk: Client,
     directory: TempDir,
-    cluster: Cluster,
+    cluster: SimulatedCluster,
     timeline: ProcessTimeline,
     primary: Option<String>,
 }
@@ -50,7 +52,7 @@ impl FailoverDemo {
         Ok(Self {
             servers: servers.to_owned(),
             zk: Client::connect(servers).await?,
-            cluster: Cluster::create(directory.path(), &["db-1", "db-2", "db-3"])?,
+            cluster: SimulatedCluster::create(directory.path(), &["db-1", "db-2", "db-3"])?,
             directory,
             timeline: ProcessTimeline::default(),
             primary: None,
@@ -126,7 +128,7 @@ impl FailoverDemo {
                 Err(error) if error.is_unavailable() => Vec::new(),
                 participants => participants?,
             };
-            let mut ranks = participants.iter().filter(|it| it.id == name);
+            let mut ranks = participants.iter().filter(|taker| taker.id == name);
             if ranks.any(|replica| replica.rank >= position) {
                 return Ok(());
             }

@@ -14,9 +14,9 @@ use zk_client::{ErrorKind, OwnedNode, SessionRef};
 
 use super::candidacy::Candidacy;
 use super::control::ControlDirectory;
-use super::rank::{Eligibility, PublishedRank};
+use super::rank::{CandidateEligibility, PublishedRank};
 use super::step_down::HandoverListener;
-use super::succession::Succession;
+use super::succession::SuccessionOrder;
 use crate::error::{Result, is_applied};
 use crate::guard::held_nodes::{HeldNodes, delete_owned_node};
 use crate::guard::term::Term;
@@ -25,14 +25,14 @@ use crate::lock::lock_queue::{LockQueue, LockWaiter, WaiterPosition, wait_for_re
 use crate::support::arguments::check_duration;
 use crate::support::attempts::{Attempt, repeat};
 
-pub(super) struct Campaign {
+pub(super) struct ElectionCampaign {
     candidacy: Candidacy,
     /// Outlasts a znode that was passed over, so that the others wait for the candidate's return.
     rank: Option<PublishedRank>,
 }
 
 /// The state of the first candidate after it has compared the ranks.
-enum Verdict {
+enum ElectionVerdict {
     Elected,
     /// Its znode is gone.
     PassedOver,
@@ -40,7 +40,7 @@ enum Verdict {
     WaitFor(String),
 }
 
-impl Campaign {
+impl ElectionCampaign {
     pub(super) const fn new(candidacy: Candidacy) -> Self {
         Self {
             candidacy,
@@ -75,7 +75,7 @@ impl Campaign {
                 Some(CandidateKind::Ranked) => Box::pin(self.contend(waiter, true)).await?,
                 _ => tokio::select! {
                     biased;
-                    () = eligibility.wait_for(|now| now != Eligibility::Unranked) => None,
+                    () = eligibility.wait_for_first_rank() => None,
                     won = waiter.acquire() => won?,
                 },
             };
@@ -104,8 +104,10 @@ impl Campaign {
         let lock_queue = self.candidacy.lock_queue.clone();
         let kind = match self.candidacy.eligibility.get() {
             _ if !self.candidacy.has_handovers => return (None, lock_queue),
-            Eligibility::Unranked => CandidateKind::Unranked,
-            Eligibility::Ranked(_) | Eligibility::Ineligible => CandidateKind::Ranked,
+            CandidateEligibility::Unranked => CandidateKind::Unranked,
+            CandidateEligibility::Ranked(_) | CandidateEligibility::Ineligible => {
+                CandidateKind::Ranked
+            }
         };
         (Some(kind), lock_queue.for_candidate(kind))
     }
@@ -125,7 +127,7 @@ impl Campaign {
             let rank = PublishedRank::create(&session, &directory, &name, eligibility).await?;
             tokio::select! {
                 biased;
-                () = eligibility.wait_for(|now| now == Eligibility::Ineligible) => Ok(false),
+                () = eligibility.wait_until_ineligible() => Ok(false),
                 failed = self.rank.insert(rank).keep_updated() => failed.map(|_| false),
                 elected = wait_until_elected(candidacy, &mut waiter, may_wait) => elected,
             }
@@ -175,11 +177,11 @@ async fn wait_until_elected(
             WaiterPosition::First => {
                 let node = waiter.node();
                 match repeat(node.session(), || try_elect(candidacy, node)).await? {
-                    Verdict::Elected => return Ok(true),
-                    Verdict::WaitFor(path) if may_wait => {
+                    ElectionVerdict::Elected => return Ok(true),
+                    ElectionVerdict::WaitFor(path) if may_wait => {
                         wait_for_removal(node.session(), &path).await?;
                     }
-                    Verdict::WaitFor(_) | Verdict::PassedOver => return Ok(false),
+                    ElectionVerdict::WaitFor(_) | ElectionVerdict::PassedOver => return Ok(false),
                 }
             }
         }
@@ -187,16 +189,17 @@ async fn wait_until_elected(
 }
 
 /// Elects the best candidate, unless the first one is elected already. `own` is the first znode.
-async fn try_elect(candidacy: &Candidacy, own: &OwnedNode) -> Result<Attempt<Verdict>> {
+async fn try_elect(candidacy: &Candidacy, own: &OwnedNode) -> Result<Attempt<ElectionVerdict>> {
     let zk = own.session();
     match zk.exists(own.path()).await? {
-        None => return Ok(Attempt::Done(Verdict::PassedOver)),
-        Some(stat) if stat.version != 0 => return Ok(Attempt::Done(Verdict::Elected)),
+        None => return Ok(Attempt::Done(ElectionVerdict::PassedOver)),
+        Some(stat) if stat.version != 0 => return Ok(Attempt::Done(ElectionVerdict::Elected)),
         Some(_) => {}
     }
     let own_name = own.created().name();
     let path = &candidacy.lock_queue.directory;
-    let mut succession = Succession::read_election(zk, path, vec![own_name.to_owned()]).await?;
+    let mut succession =
+        SuccessionOrder::read_election(zk, path, vec![own_name.to_owned()]).await?;
     match succession.waiting.first_mut() {
         Some(first) if first.key == own_name => {
             first.participant.rank = candidacy.eligibility.get().rank();
@@ -207,16 +210,19 @@ async fn try_elect(candidacy: &Candidacy, own: &OwnedNode) -> Result<Attempt<Ver
         return Ok(Attempt::Conflict);
     };
     if let Some(rank) = successor.participant.rank
-        && let Some(better) = succession.returning.iter().find(|it| it.rank > Some(rank))
+        && let Some(better) = succession
+            .returning
+            .iter()
+            .find(|record| record.rank > Some(rank))
     {
-        return Ok(Attempt::Done(Verdict::WaitFor(better.path.clone())));
+        return Ok(Attempt::Done(ElectionVerdict::WaitFor(better.path.clone())));
     }
 
     // The transaction deletes or writes the first znode, so no later candidate leads yet.
     let is_chosen = is_applied(succession.add_succession(zk, zk.txn(), successor).await)?;
     Ok(match is_chosen {
-        true if successor.key == own_name => Attempt::Done(Verdict::Elected),
-        true => Attempt::Done(Verdict::PassedOver),
+        true if successor.key == own_name => Attempt::Done(ElectionVerdict::Elected),
+        true => Attempt::Done(ElectionVerdict::PassedOver),
         false => Attempt::Conflict,
     })
 }

@@ -15,9 +15,9 @@ use tokio::time::timeout;
 use tracing::{Instrument, Span, info_span};
 use zk_client::{Handle, OwnedNode};
 
-use super::campaign::Campaign;
+use super::campaign::ElectionCampaign;
 use super::rank::SharedEligibility;
-use super::succession::Succession;
+use super::succession::SuccessionOrder;
 use super::{ElectionOptions, LeaderGuard};
 use crate::error::Result;
 use crate::guard::held_nodes::HeldNodes;
@@ -75,7 +75,7 @@ impl Candidacy {
         on_queued: impl Fn() + Clone + Send + Sync + 'static,
     ) -> Result<HeldNodes> {
         let mut start_campaign = || {
-            let campaign = Campaign::new(self.clone()).win(node.take(), on_queued.clone());
+            let campaign = ElectionCampaign::new(self.clone()).win(node.take(), on_queued.clone());
             // The box hides the type, whose depth counts against the caller's `recursion_limit`.
             campaign.instrument(self.lock_queue.tracing_span()).boxed()
         };
@@ -99,7 +99,7 @@ impl Candidacy {
         let queue = &self.lock_queue;
         let names = queue.list_synced_children().await?;
         let zk = queue.zk.retrying();
-        let succession = Succession::read_election(&zk, &queue.directory, names).await?;
+        let succession = SuccessionOrder::read_election(&zk, &queue.directory, names).await?;
         Ok(succession.into_participants())
     }
 

@@ -1,10 +1,10 @@
 //! The operator's side of a handover. [`step_down`](super::step_down) has the leader's side.
 //!
 //! ```text
-//!  check ─► create the request ─► wake the leader ─► wait ─► delete it at version 0
-//!    ▲                                                          │            │ refused:
-//!    └───────────────────────── withdrawn ──────────────────────┘            ▼ accepted
-//!                                                                 wait for the successor
+//!  check ─► create the request ─► wake the leader ─► wait
+//!    ▲                                                │
+//!    └─ withdrawn ◄─ delete it at version 0 ◄─────────┘
+//!                     └─► refused, so it is accepted: wait for the successor
 //! ```
 //!
 //! The leader accepts a request with a write at version 0. So either the acceptance or the
@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use zk_client::{CodecError, ErrorKind, Handle, OwnedNode, SessionRef};
 use zk_proto::path::split;
 
-use super::succession::{Candidate, Succession};
+use super::succession::{CandidateState, SuccessionOrder};
 use super::{HandoverError, LeaderView};
 use crate::error::{Error, Result, is_applied};
 use crate::fencing_token::FencingToken;
@@ -28,14 +28,14 @@ use crate::support::attempts::{Attempt, RetryExt, in_session, repeat};
 use crate::support::clock::now;
 
 /// One call of [`LeaderView::hand_over`].
-pub(super) struct Handover<'a> {
+pub(super) struct HandoverCall<'a> {
     pub(super) zk: Handle,
     pub(super) path: &'a str,
     pub(super) to: Option<&'a str>,
     pub(super) timeout: Duration,
 }
 
-impl Handover<'_> {
+impl HandoverCall<'_> {
     pub(super) async fn run(&self) -> Result<Participant> {
         check_path(self.path)?;
         check_duration("timeout", self.timeout.min(DURATION_MAX))?;
@@ -78,9 +78,9 @@ impl Handover<'_> {
         }
     }
 
-    async fn read_succession(&self, session: SessionRef) -> Result<(SessionRef, Succession)> {
+    async fn read_succession(&self, session: SessionRef) -> Result<(SessionRef, SuccessionOrder)> {
         session.sync(self.path).await?;
-        let succession = Succession::read(&session, self.path).await?;
+        let succession = SuccessionOrder::read(&session, self.path).await?;
         Ok((session, succession))
     }
 
@@ -89,8 +89,8 @@ impl Handover<'_> {
     async fn send_request(
         &self,
         session: &SessionRef,
-        succession: &Succession,
-        leader: &Candidate,
+        succession: &SuccessionOrder,
+        leader: &CandidateState,
         deadline: Instant,
     ) -> Result<Option<(OwnedNode, HandoverAcceptance)>> {
         let record = HandoverRecord {
@@ -125,7 +125,7 @@ impl Handover<'_> {
 
     async fn wait_for_successor(
         &self,
-        leader: &Candidate,
+        leader: &CandidateState,
         acceptance: &HandoverAcceptance,
     ) -> Result<Participant> {
         let limit = acceptance.grace.saturating_add(self.timeout);
@@ -157,7 +157,7 @@ impl Handover<'_> {
 }
 
 /// Returns `false` if the leader's znode has changed since it was read.
-async fn wake_leader(session: &SessionRef, leader: &Candidate) -> Result<bool> {
+async fn wake_leader(session: &SessionRef, leader: &CandidateState) -> Result<bool> {
     let write = || async {
         let txn = leader.add_write(session, session.txn());
         is_applied(txn.await).map(Attempt::Done)

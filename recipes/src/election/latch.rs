@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use zk_client::{AsHandle, ErrorKind, IntoData, Outcome};
 
-use super::campaign::Campaign;
+use super::campaign::ElectionCampaign;
 use super::candidacy::Candidacy;
 use super::{ElectionOptions, Roles};
 use crate::error::{Error, Result};
@@ -181,7 +181,7 @@ impl LeaderLatch {
     /// # Cancel safety
     /// As [`Mutex::lock`](crate::Mutex::lock).
     pub async fn try_campaign(&self) -> Result<Option<LeaderGuard>> {
-        let attempt = Box::pin(Campaign::new(self.candidacy.clone()).try_win());
+        let attempt = Box::pin(ElectionCampaign::new(self.candidacy.clone()).try_win());
         let acquired = while_connected(&self.candidacy.lock_queue.zk, attempt).await?;
         Ok(acquired.map(|acquired| LeaderGuard(acquired.start_hold_timer("leader"))))
     }

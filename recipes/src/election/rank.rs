@@ -12,14 +12,14 @@ use crate::support::attempts::wait_for_close;
 
 /// How a candidate takes part when the leadership is free.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Eligibility {
+pub(crate) enum CandidateEligibility {
     #[default]
     Unranked,
     Ranked(u64),
     Ineligible,
 }
 
-impl Eligibility {
+impl CandidateEligibility {
     pub(crate) const fn rank(self) -> Option<u64> {
         match self {
             Self::Ranked(rank) => Some(rank),
@@ -30,33 +30,47 @@ impl Eligibility {
 
 /// The eligibility of a candidate. All clones share it.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct SharedEligibility(watch::Sender<Eligibility>);
+pub(crate) struct SharedEligibility(watch::Sender<CandidateEligibility>);
 
 impl SharedEligibility {
     pub(crate) fn set_rank(&self, rank: Option<u64>) {
-        let new = rank.map_or(Eligibility::Ineligible, Eligibility::Ranked);
+        let new = rank.map_or(
+            CandidateEligibility::Ineligible,
+            CandidateEligibility::Ranked,
+        );
         self.0
             .send_if_modified(|current| std::mem::replace(current, new) != new);
     }
 
-    pub(crate) fn get(&self) -> Eligibility {
+    pub(crate) fn get(&self) -> CandidateEligibility {
         *self.0.borrow()
     }
 
     pub(crate) fn is_eligible(&self) -> bool {
-        self.get() != Eligibility::Ineligible
+        self.get() != CandidateEligibility::Ineligible
     }
 
     /// Waits until the candidate is eligible. Fails if the client is closed meanwhile.
     pub(crate) async fn wait_until_eligible(&self, zk: &Handle) -> Result<()> {
         tokio::select! {
             biased;
-            () = self.wait_for(|current| current != Eligibility::Ineligible) => Ok(()),
+            () = self.wait_for(|current| current != CandidateEligibility::Ineligible) => Ok(()),
             error = wait_for_close(zk) => Err(error),
         }
     }
 
-    pub(crate) async fn wait_for(&self, is_met: impl Fn(Eligibility) -> bool) {
+    pub(crate) async fn wait_until_ineligible(&self) {
+        let is_ineligible = |current| current == CandidateEligibility::Ineligible;
+        self.wait_for(is_ineligible).await;
+    }
+
+    /// Waits until the application has called `set_rank`, with or without a rank.
+    pub(crate) async fn wait_for_first_rank(&self) {
+        let is_set = |current| current != CandidateEligibility::Unranked;
+        self.wait_for(is_set).await;
+    }
+
+    async fn wait_for(&self, is_met: impl Fn(CandidateEligibility) -> bool) {
         let mut changes = self.0.subscribe();
         // The channel cannot be closed, because this value owns a sender.
         let _met = changes.wait_for(|current| is_met(*current)).await;
@@ -118,7 +132,7 @@ impl PublishedRank {
         loop {
             self.update().await?;
             let published = self.record.rank;
-            let change = self.eligibility.wait_for(|now| now.rank() != published);
+            let change = self.eligibility.wait_for(|state| state.rank() != published);
             change.await;
         }
     }

@@ -165,8 +165,8 @@ async fn run_candidate(
 
 /// The roles of a candidate. As a stream, it begins with the current role and continues with every
 /// change. Several quick changes may appear as one. The stream reports the errors of
-/// [`campaign`](crate::LeaderLatch::campaign), and the candidate then retries after a backoff. The stream ends when
-/// the client is closed.
+/// [`campaign`](crate::LeaderLatch::campaign), and the candidate then retries after a backoff. The
+/// stream ends when the client is closed.
 ///
 /// The candidate takes part until you drop this value. Dropping it also ends the work in
 /// [`Term::run`].
@@ -228,7 +228,8 @@ impl Roles {
     /// The current role.
     ///
     /// # Errors
-    /// As [`campaign`](crate::LeaderLatch::campaign). The error stays until the candidate takes part again.
+    /// As [`campaign`](crate::LeaderLatch::campaign). The error stays until the candidate takes
+    /// part again.
     pub fn current(&self) -> Result<Role> {
         self.signals.read.notify_waiters();
         let role = self.current.borrow().role()?;

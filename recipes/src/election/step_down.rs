@@ -11,7 +11,7 @@ use zk_client::Handle;
 use zk_proto::path::parent_of;
 
 use super::control::{ControlDirectory, encode_record};
-use super::succession::{Candidate, Succession};
+use super::succession::{CandidateState, SuccessionOrder};
 use crate::error::{Result, is_applied};
 use crate::guard::term::Term;
 use crate::layout::{HandoverAcceptance, HandoverRecord, StoredHandover, read_handovers};
@@ -52,14 +52,17 @@ impl HandoverListener<'_> {
     async fn try_answer(&self) -> Result<Attempt<Option<String>>> {
         let requests = self.read_requests().await?;
         // The reply to an earlier acceptance was lost.
-        if let Some(accepted) = requests.iter().find_map(|it| it.record.accepted.as_ref()) {
+        if let Some(accepted) = requests
+            .iter()
+            .find_map(|request| request.record.accepted.as_ref())
+        {
             return Ok(Attempt::Done(Some(accepted.successor.clone())));
         }
         let Some(request) = requests.first() else {
             return Ok(Attempt::Done(None));
         };
 
-        let succession = Succession::read(self.zk, self.path).await?;
+        let succession = SuccessionOrder::read(self.zk, self.path).await?;
         let zk = self.zk.with_markers_down_to(parent_of(self.path));
         let time = try_read_ensemble_clock(&zk)
             .await?
@@ -84,8 +87,8 @@ impl HandoverListener<'_> {
     async fn accept(
         &self,
         request: &StoredHandover,
-        succession: &Succession,
-        successor: &Candidate,
+        succession: &SuccessionOrder,
+        successor: &CandidateState,
     ) -> Result<bool> {
         let acceptance = HandoverAcceptance {
             successor: successor.key.clone(),

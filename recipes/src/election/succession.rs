@@ -26,7 +26,7 @@ use crate::support::clock::wall_clock_now;
 
 /// A leader, a waiting candidate, or a waiting taker of a lease.
 #[derive(Debug, Clone)]
-pub(crate) struct Candidate {
+pub(crate) struct CandidateState {
     pub(crate) participant: Participant,
     /// The name of a candidate's znode, or the id of a taker.
     pub(crate) key: String,
@@ -35,7 +35,7 @@ pub(crate) struct Candidate {
     pub(super) version: i32,
 }
 
-impl Candidate {
+impl CandidateState {
     fn of_contender(path: String, name: &str, node: Node, is_first: bool) -> Self {
         let is_holder = is_first && !CandidateKind::is_undecided(&path, &node.stat);
         Self {
@@ -86,17 +86,17 @@ impl Candidate {
 
 /// The candidates of an election or a lease.
 #[derive(Debug)]
-pub(crate) struct Succession {
+pub(crate) struct SuccessionOrder {
     /// `None` while the leadership is free, or the first candidate is undecided.
-    pub(super) leader: Option<Candidate>,
+    pub(super) leader: Option<CandidateState>,
     /// In the order in which they came.
-    pub(super) waiting: Vec<Candidate>,
+    pub(super) waiting: Vec<CandidateState>,
     /// The ranks of candidates that were passed over, and have not queued again yet.
     pub(super) returning: Vec<StoredRank>,
     pub(super) is_lease: bool,
 }
 
-impl Succession {
+impl SuccessionOrder {
     /// Reads the lease at `path` if it is reserved, and otherwise the election.
     pub(crate) async fn read(zk: &Handle, path: &str) -> Result<Self> {
         let names = list_children(zk, path).await?;
@@ -116,8 +116,8 @@ impl Succession {
         let mut takers = read_ranks(zk, &ControlDirectory::of_lease(path).path).await?;
         takers.retain(|taker| taker.candidate != lease.holder);
         Ok(Self {
-            leader: Candidate::of_holder(lease),
-            waiting: takers.into_iter().map(Candidate::of_taker).collect(),
+            leader: CandidateState::of_holder(lease),
+            waiting: takers.into_iter().map(CandidateState::of_taker).collect(),
             returning: Vec::new(),
             is_lease: true,
         })
@@ -133,7 +133,11 @@ impl Succession {
         let is_ranked = |name: &String| CandidateKind::of_name(name) == Some(CandidateKind::Ranked);
         if names.iter().any(is_ranked) {
             let records = read_ranks(zk, &ControlDirectory::of_election(path)?.path).await?;
-            ranks.extend(records.into_iter().map(|it| (it.candidate.clone(), it)));
+            ranks.extend(
+                records
+                    .into_iter()
+                    .map(|record| (record.candidate.clone(), record)),
+            );
             // A record follows its contender. So only a later list proves that a contender is gone.
             names = list_children(zk, path).await?;
         }
@@ -150,11 +154,13 @@ impl Succession {
                 reply => reply?.0,
             };
             let is_first = queue.first() == Some(name);
-            let mut candidate = Candidate::of_contender(path, name, node, is_first);
+            let mut candidate = CandidateState::of_contender(path, name, node, is_first);
             candidate.participant.rank = ranks.remove(name).and_then(|record| record.rank);
             waiting.push(candidate);
         }
-        let has_leader = waiting.first().is_some_and(|it| it.participant.is_holder);
+        let has_leader = waiting
+            .first()
+            .is_some_and(|candidate| candidate.participant.is_holder);
         Ok(Self {
             leader: has_leader.then(|| waiting.remove(0)),
             waiting,
@@ -177,7 +183,7 @@ impl Succession {
 
     /// Returns the first of the waiting candidates with the best rank. A candidate without ranks
     /// leads in its turn, so no rank passes it.
-    pub(super) fn choose(&self) -> Option<&Candidate> {
+    pub(super) fn choose(&self) -> Option<&CandidateState> {
         let best = find_best(&self.waiting).map(|best| &best.participant.path);
         self.waiting.iter().find(|candidate| {
             candidate.kind != Some(CandidateKind::Ranked)
@@ -186,14 +192,23 @@ impl Succession {
     }
 
     /// Returns the candidate that gets the leadership in a handover to the id `to`.
-    pub(super) fn find_successor(&self, to: Option<&str>) -> Result<&Candidate, HandoverError> {
+    pub(super) fn find_successor(
+        &self,
+        to: Option<&str>,
+    ) -> Result<&CandidateState, HandoverError> {
         let Some(id) = to else {
             return self.choose().ok_or(HandoverError::NoOtherCandidate);
         };
         // After a crash and a restart, the older znode with this id is that of the dead process.
-        let newest = self.waiting.iter().rfind(|it| it.participant.id == id);
+        let newest = self
+            .waiting
+            .iter()
+            .rfind(|candidate| candidate.participant.id == id);
         let successor = newest.ok_or_else(|| HandoverError::NoCandidate { id: id.to_owned() })?;
-        match self.predecessors(successor).find(|it| it.kind.is_none()) {
+        match self
+            .predecessors(successor)
+            .find(|candidate| candidate.kind.is_none())
+        {
             None => Ok(successor),
             Some(blocker) => Err(HandoverError::CannotYield {
                 id: blocker.id_text(),
@@ -203,7 +218,12 @@ impl Succession {
 
     /// Adds the operations that make `successor` the next leader of an election. The transaction
     /// must also prove that none of its predecessors leads.
-    pub(super) fn add_succession(&self, zk: &Handle, mut txn: Txn, successor: &Candidate) -> Txn {
+    pub(super) fn add_succession(
+        &self,
+        zk: &Handle,
+        mut txn: Txn,
+        successor: &CandidateState,
+    ) -> Txn {
         if !self.is_lease {
             for predecessor in self.predecessors(successor) {
                 txn = txn.delete(&predecessor.participant.path);
@@ -215,7 +235,7 @@ impl Succession {
         txn.check(&successor.participant.path, None)
     }
 
-    fn predecessors(&self, successor: &Candidate) -> impl Iterator<Item = &Candidate> {
+    fn predecessors(&self, successor: &CandidateState) -> impl Iterator<Item = &CandidateState> {
         let path = &successor.participant.path;
         self.waiting
             .iter()
@@ -224,8 +244,10 @@ impl Succession {
 }
 
 /// Returns the first of the candidates with the highest rank.
-pub(crate) fn find_best(candidates: &[Candidate]) -> Option<&Candidate> {
-    let ranked = candidates.iter().filter(|it| it.participant.rank.is_some());
+pub(crate) fn find_best(candidates: &[CandidateState]) -> Option<&CandidateState> {
+    let ranked = candidates
+        .iter()
+        .filter(|candidate| candidate.participant.rank.is_some());
     ranked.min_by_key(|candidate| Reverse(candidate.participant.rank))
 }
 

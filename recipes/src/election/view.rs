@@ -10,7 +10,7 @@ use futures::future::select_all;
 use futures::stream;
 use zk_client::{AsHandle, Handle, OneShot};
 
-use super::handover::Handover;
+use super::handover::HandoverCall;
 use super::succession::refuse_counted_lease;
 use crate::error::Result;
 use crate::layout::{CandidateKind, ContenderQueue, LEASE_HOLDER, StoredLease, child_path};
@@ -138,7 +138,7 @@ impl LeaderView {
     /// # Cancel safety
     /// If you drop the future, the client withdraws the request. The leader may have accepted it.
     pub async fn hand_over(&self, to: Option<&str>, timeout: Duration) -> Result<Participant> {
-        let handover = Handover {
+        let handover = HandoverCall {
             zk: self.zk.until_answered(),
             path: &self.directory,
             to,

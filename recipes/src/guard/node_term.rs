@@ -25,7 +25,7 @@ use zk_proto::path::parent_of;
 
 use super::lock_metrics;
 use super::term::LossPolicy;
-use super::watchdog::Watchdog;
+use super::watchdog::TermWatchdog;
 use crate::error::LossReason;
 use crate::fencing_token::FencingToken;
 use crate::layout::REVOKE_REQUEST;
@@ -42,10 +42,10 @@ pub(crate) struct NodeTerm {
     policy: LossPolicy,
     /// Lets the watchdog delete the znode. `None` if the znode outlasts its holder.
     pub(super) node_key: Option<RecipeNodeKey>,
-    fence: Mutex<Fence>,
+    fence: Mutex<FenceCondition>,
     /// The end of the term, if it does not depend on the session.
     fixed_deadline: Option<Mutex<FixedDeadline>>,
-    pub(super) watchdog: Watchdog,
+    pub(super) watchdog: TermWatchdog,
     /// When the timeout of the work ends the term, even if its session is still alive.
     time_limit: Mutex<Option<Instant>>,
     timer_start: Once,
@@ -66,7 +66,7 @@ pub(crate) struct NodeTerm {
 
 /// The condition for the holder's transactions.
 #[derive(Debug, Clone)]
-pub(super) struct Fence {
+pub(super) struct FenceCondition {
     /// An operation that succeeds only while the client holds the znode.
     pub(super) op: TxnOp,
     /// The version of a lease's record that the operation checks.
@@ -97,7 +97,7 @@ impl NodeTerm {
             info!(path, %token, "won the leadership");
             lock_metrics::add_to_gauge(LEADER_GAUGE, parent_of(&path), 1.0);
         }
-        let fence = Fence {
+        let fence = FenceCondition {
             // The name of the znode is unique, so a check for existence is enough. The data may
             // have been replaced.
             op: session.check(&path).into(),
@@ -112,7 +112,7 @@ impl NodeTerm {
             policy,
             node_key: None,
             fixed_deadline: None,
-            watchdog: Watchdog::default(),
+            watchdog: TermWatchdog::default(),
             time_limit: Mutex::default(),
             timer_start: Once::new(),
             state: Mutex::new(TermState::Held(session)),
@@ -146,7 +146,7 @@ impl NodeTerm {
     /// Lets the fence check this version of a lease's record.
     pub(crate) fn move_fence(&self, version: i32) {
         if let Some(session) = self.session() {
-            *lock(&self.fence) = Fence {
+            *lock(&self.fence) = FenceCondition {
                 op: session.check(&self.path).version(version).into(),
                 version,
                 seen_version: version,
@@ -168,13 +168,16 @@ impl NodeTerm {
         self.fixed_deadline.is_some()
     }
 
-    pub(super) fn fence(&self) -> Fence {
+    pub(super) fn fence(&self) -> FenceCondition {
         lock(&self.fence).clone()
     }
 
     /// Returns why a server has refused this fence. Returns `None` if a renewal has replaced it, so
     /// that the transaction is worth another attempt.
-    pub(super) async fn on_fence_refused(self: &Arc<Self>, used: &Fence) -> Option<LossReason> {
+    pub(super) async fn on_fence_refused(
+        self: &Arc<Self>,
+        used: &FenceCondition,
+    ) -> Option<LossReason> {
         if !self.is_lease() {
             self.end(LossReason::Removed);
         }

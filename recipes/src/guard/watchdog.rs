@@ -15,7 +15,7 @@ use crate::support::clock::now;
 
 /// The watchdog of one part of a term.
 #[derive(Debug, Default)]
-pub(super) struct Watchdog(Mutex<WatchdogState>);
+pub(super) struct TermWatchdog(Mutex<WatchdogState>);
 
 #[derive(Debug, Clone, Copy, Default)]
 enum WatchdogState {
@@ -27,7 +27,7 @@ enum WatchdogState {
     Stopped,
 }
 
-impl Watchdog {
+impl TermWatchdog {
     pub(super) fn deadline(&self) -> Option<Instant> {
         match self.state() {
             WatchdogState::RunningUntil(time) | WatchdogState::FiredAt(time) => Some(time),

@@ -7,7 +7,8 @@
 //!  <parent>/.zk-election-<name>   the control directory of the election <parent>/<name>
 //!  <path>/.zk-takers              the control directory of a lease
 //!    _c_<uuid>-rank               ephemeral; {"candidate": "…", "rank": 7}
-//!    _c_<uuid>-handover           ephemeral; {"leader_token": 23, "to": "host-2", "timeout": "10s",
+//!    _c_<uuid>-handover           ephemeral; {"leader_token": 23, "to": "host-2",
+//!                                             "timeout": "10s",
 //!                                             "accepted": {"successor": "…", "grace": "5s"}}
 //! ```
 //!

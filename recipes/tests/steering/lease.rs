@@ -71,7 +71,7 @@ async fn wait_for_taker(zk: &Handle, id: &str, rank: Option<u64>) {
     let lease = lease(zk, "");
     let is_waiting = async || {
         let mut participants = lease.participants().await.unwrap();
-        participants.retain(|it| !it.is_holder);
+        participants.retain(|client| !client.is_holder);
         has_rank(&participants, id, rank)
     };
     or_timeout(async { while !is_waiting().await {} }).await;

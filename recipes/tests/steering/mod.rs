@@ -127,7 +127,9 @@ async fn wait_for_rank(latch: &LeaderLatch, id: &str, rank: Option<u64>) {
 }
 
 fn has_rank(participants: &[Participant], id: &str, rank: Option<u64>) -> bool {
-    participants.iter().any(|it| it.id == id && it.rank == rank)
+    participants
+        .iter()
+        .any(|client| client.id == id && client.rank == rank)
 }
 
 async fn wait_for_participants(latch: &LeaderLatch, is_met: impl Fn(&[Participant]) -> bool) {

@@ -50,7 +50,7 @@ impl ElectionModel {
         })
         .await;
         let waiting = observer.participants().await.unwrap().into_iter().skip(1);
-        Vec::from_iter(waiting.map(|it| String::from_utf8(it.id.into()).unwrap()))
+        Vec::from_iter(waiting.map(|client| String::from_utf8(client.id.into()).unwrap()))
     }
 
     /// The first candidate that has no rank, or whose rank nobody exceeds.

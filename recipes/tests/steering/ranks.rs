@@ -77,7 +77,7 @@ async fn no_view_shows_a_first_candidate_that_has_not_decided() {
 
     assert_eq!(LeaderView::new(&zk, ELECTION).get().await, Ok(None));
     let participants = best.latch.participants().await.unwrap();
-    assert!(participants.len() == 2 && participants.iter().all(|it| !it.is_holder));
+    assert!(participants.len() == 2 && participants.iter().all(|client| !client.is_holder));
     server.expire_session(slow.zk.session().id()).await.unwrap();
     assert!(best.win().await.is_held());
 }
@@ -122,7 +122,10 @@ async fn a_candidate_of_curator_leads_in_its_turn() {
     let best = WaitingLatch::start(&zk, "d", Some(2)).await;
     drop(leader);
     wait_for_participants(&best.latch, |all| {
-        all.len() == 3 && all.first().is_some_and(|it| it.id == "c" && it.is_holder)
+        all.len() == 3
+            && all
+                .first()
+                .is_some_and(|client| client.id == "c" && client.is_holder)
     })
     .await;
     for name in zk.children(ELECTION).await.unwrap().names {
@@ -148,7 +151,10 @@ async fn an_election_comes_to_rest_while_each_rank_keeps_growing() {
     // The last candidate in the queue always has the best rank.
     or_timeout(async {
         let mut rank = 0;
-        while !candidates.iter().any(|it| it.campaign.is_finished()) {
+        while !candidates
+            .iter()
+            .any(|candidate| candidate.campaign.is_finished())
+        {
             let latch = &candidates.first().unwrap().latch;
             for participant in latch.participants().await.unwrap() {
                 let index: usize = str::from_utf8(&participant.id)

@@ -97,7 +97,7 @@ async fn stored_ranks_decide_and_a_running_lease_keeps_its_token() {
         let zk = &tree.zk;
         let latch = LeaderLatch::new(zk, "/ranks/latch", "web-4");
         let participants = latch.participants().await.unwrap().into_iter();
-        let states = Vec::from_iter(participants.map(|it| (it.is_holder, it.rank)));
+        let states = Vec::from_iter(participants.map(|client| (client.is_holder, client.rank)));
         assert_eq!(states, [(true, Some(1)), (false, Some(7)), (false, None)]);
 
         let view = LeaderView::new(zk, "/ranks/lease");

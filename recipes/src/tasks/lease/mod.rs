@@ -84,8 +84,8 @@ options! {
 ///
 /// A client takes the lease over from another client with the same id, as during a restart. The
 /// guard of that client ends with [`LossReason::TakenOver`] as soon as it sees the new record, and
-/// its [`commit`](crate::Term::commit) fails at once. If a deployment changes the ids, the old id keeps
-/// the lease until its end.
+/// its [`commit`](crate::Term::commit) fails at once. If a deployment changes the ids, the old
+/// id keeps the lease until its end.
 ///
 /// Each guard has a higher fencing token than the one before. A lost connection or an expired
 /// session does not end the lease. When its time is over, [`lost`](crate::Term::lost) returns
@@ -268,7 +268,7 @@ impl TimeLease {
         let time = wall_clock_now();
         let holders = leases
             .iter()
-            .filter_map(|it| Participant::of_lease(it, time));
+            .filter_map(|lease| Participant::of_lease(lease, time));
         let takers = takers.into_iter().map(|taker| taker.participant);
         Ok(holders.chain(takers).collect())
     }

@@ -1,8 +1,9 @@
 //! Runs a handler each time that a client has a lease, and renews the lease meanwhile.
 //!
 //! ```text
-//!  wait ─► run the handler, renew ─► release, offer to the successor, or keep ─► delay ─┐
-//!    ▲──────────────────────────────────────────────────────────────────────────────────┘
+//!  wait ─► run the handler, and renew
+//!    ▲       │
+//!  delay ◄─ release, offer to the successor, or keep
 //! ```
 //!
 //! The wait and the renewals run beside the session. So a handler that blocks its thread keeps the
@@ -296,7 +297,11 @@ impl LeaseRun {
         let lease = &self.lease;
         let release = |session: SessionRef| async move {
             let directories = lease.checked_directories()?;
-            let paths = Vec::from_iter(directories.iter().map(|it| child_path(it, LEASE_HOLDER)));
+            let paths = Vec::from_iter(
+                directories
+                    .iter()
+                    .map(|directory| child_path(directory, LEASE_HOLDER)),
+            );
             let release = |path| release_record(&session, path, |node| self.is_own(node));
             try_join_all(paths.iter().map(String::as_str).map(release)).await
         };

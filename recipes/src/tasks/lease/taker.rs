@@ -14,8 +14,8 @@ use super::TimeLease;
 use super::outage::OutageClock;
 use super::writer::{LeaseAttempt, LeaseWriter, WriteScope, WrittenRecord};
 use crate::election::control::ControlDirectory;
-use crate::election::rank::{Eligibility, PublishedRank};
-use crate::election::succession::{Candidate, find_best};
+use crate::election::rank::{CandidateEligibility, PublishedRank};
+use crate::election::succession::{CandidateState, find_best};
 use crate::error::Result;
 use crate::layout::{LEASE_HOLDER, child_path, control_directory_of_lease, read_ranks};
 use crate::lock::lock_queue::wait_for_removal;
@@ -145,11 +145,11 @@ impl LeaseTaker {
 
         let takers = read_takers(session, &self.lease.path).await?;
         let own_path = self.record.as_ref().map(|record| record.node().path());
-        let is_own = |taker: &Candidate| Some(&*taker.participant.path) == own_path;
+        let is_own = |taker: &CandidateState| Some(&*taker.participant.path) == own_path;
         let better = match find_best(&takers) {
             _ if !takers
                 .iter()
-                .any(|it| is_own(it) && it.participant.rank.is_some()) =>
+                .any(|taker| is_own(taker) && taker.participant.rank.is_some()) =>
             {
                 // The record is deleted, or is from before the first rank.
                 self.record = None;
@@ -180,7 +180,7 @@ impl LeaseTaker {
             self.clock.on_silence(outage, Duration::ZERO);
         }
 
-        let may_take_free = self.lease.eligibility.get() == Eligibility::Unranked;
+        let may_take_free = self.lease.eligibility.get() == CandidateEligibility::Unranked;
         let attempt = self.attempt(session, may_take_free).await?;
         if self.run.is_some() {
             self.scope = WriteScope::NotRunning;
@@ -239,7 +239,7 @@ impl LeaseTaker {
         let wait = async {
             tokio::select! {
                 biased;
-                () = eligibility.wait_for(|now| now == Eligibility::Ineligible) => {}
+                () = eligibility.wait_until_ineligible() => {}
                 Some(_) = OptionFuture::from(self.change.as_mut()) => self.change = None,
                 Some(Err(error)) = OptionFuture::from(record.map(PublishedRank::keep_updated)) => {
                     return Err(error);
@@ -260,7 +260,7 @@ async fn wait_for_next_attempt(event: impl Future<Output = Result<()>>) -> Resul
 }
 
 /// Returns the waiting takers, the oldest first.
-pub(super) async fn read_takers(zk: &Handle, path: &str) -> Result<Vec<Candidate>> {
+pub(super) async fn read_takers(zk: &Handle, path: &str) -> Result<Vec<CandidateState>> {
     let records = read_ranks(zk, &control_directory_of_lease(path)).await?;
-    Ok(records.into_iter().map(Candidate::of_taker).collect())
+    Ok(records.into_iter().map(CandidateState::of_taker).collect())
 }

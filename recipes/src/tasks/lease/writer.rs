@@ -294,8 +294,8 @@ impl LeaseWriter<'_> {
 
         let old_record = old.as_ref().map(LeaseRecord::from_node).transpose()?;
         let was_offer = old_record
-            .and_then(|it| it.zk_write)
-            .is_some_and(|it| it.is_offer);
+            .and_then(|record| record.zk_write)
+            .is_some_and(|write| write.is_offer);
 
         let end = FixedDeadline::after(self.lease.duration);
         let ensemble_end = ensemble.latest_now() + self.lease.duration;
