@@ -32,7 +32,7 @@ async fn a_wait_and_a_term_are_spans() {
     }
     let log = read_log();
     let wait_closed = r#"wait{zk.path="/lock"}: zk_recipes: close"#;
-    let lost = format!("{term}: zk_recipes::guard::term: lost");
+    let lost = format!("{term}: zk_recipes::guard::node_term: lost");
     assert!(log.contains(wait_closed) && log.contains(&lost), "{log}");
 
     wait_past_the_sequence_limit(&server).await;
