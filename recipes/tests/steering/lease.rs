@@ -268,7 +268,10 @@ async fn a_view_follows_the_holder_until_its_lease_ends() {
 #[tokio::test]
 async fn a_stalled_holder_passes_the_lease_on() {
     let (_server, zk) = start_with_client().await;
-    let mut run = LeaseRun::start(lease(&zk, "a"));
+    // Without a worse rank, the holder could be the first to take the free lease again.
+    let holder = lease(&zk, "a");
+    holder.set_rank(Some(0));
+    let mut run = LeaseRun::start(holder);
     let guard = run.next_term().await;
     let mut rival = start_taker(&zk, "b", Some(1)).await;
     guard.watchdog(Duration::ZERO);
