@@ -66,7 +66,8 @@ async fn a_resumed_session_has_only_members_and_the_znodes_of_the_application() 
 async fn a_call_that_is_under_way_leaves_no_znode() {
     for polls in 1..8 {
         let (server, _zk, old) = start_direct_and_proxied().await;
-        let (mutex, ids) = (old.mutex(), WorkerIds::new(&old.zk, "/ids"));
+        let mutex = old.mutex();
+        let ids = WorkerIds::new(&old.zk, "/ids");
         let mut calls = Box::pin(futures::future::join(mutex.lock(), ids.acquire()));
         let _guards = poll_then_drop(polls, &mut calls).await;
 

@@ -60,7 +60,8 @@ impl ElectionCampaign {
         let eligibility = self.candidacy.eligibility.clone();
         loop {
             if !eligibility.is_eligible() {
-                (node, self.rank) = (None, None);
+                node = None;
+                self.rank = None;
                 let zk = &self.candidacy.lock_queue.zk;
                 eligibility.wait_until_eligible(zk).await?;
             }

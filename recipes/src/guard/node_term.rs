@@ -362,7 +362,8 @@ impl NodeTerm {
     async fn run_timer(&self, session: &SessionRef) {
         let has_deadline = self.policy != LossPolicy::OnExpiry;
         loop {
-            let (changed, shortened) = (self.changed.notified(), session.validity_shortened());
+            let changed = self.changed.notified();
+            let shortened = session.validity_shortened();
             let end = self.end_if_expired();
             if end.is_some() {
                 return;

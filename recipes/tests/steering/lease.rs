@@ -210,7 +210,8 @@ async fn a_handover_gives_the_lease_to_the_named_taker_after_the_handler_has_end
     let mut log = HandlerLog::new();
     let mut runs = Vec::new();
     for (id, rank) in [("a", 3), ("b", 2), ("c", 1)] {
-        let (lease, handler) = (lease(&zk, id), log.handler(id));
+        let lease = lease(&zk, id);
+        let handler = log.handler(id);
         lease.set_rank(Some(rank));
         let run = tokio::spawn(async move { lease.run(pending::<()>(), handler).await });
         runs.push(AbortOnDropHandle::new(run));

@@ -43,9 +43,11 @@ impl HandlerLog {
     where
         G: std::ops::Deref<Target = Term> + Send + Sync + 'static,
     {
-        let (sender, id) = (self.sender.clone(), id.to_owned());
+        let sender = self.sender.clone();
+        let id = id.to_owned();
         move |guard| {
-            let (sender, id) = (sender.clone(), id.clone());
+            let sender = sender.clone();
+            let id = id.clone();
             Box::pin(async move {
                 sender.send(HandlerEvent::Began(id.clone()))?;
                 guard.stopping().await;
@@ -63,7 +65,8 @@ impl HandlerLog {
         if rank.is_some() {
             latch.set_rank(rank);
         }
-        let (running, handler) = (latch.clone(), self.handler(id));
+        let running = latch.clone();
+        let handler = self.handler(id);
         let task = tokio::spawn(async move { running.run(pending::<()>(), handler).await });
         wait_for_rank(&latch, id, rank).await;
         RunningLatch {

@@ -139,7 +139,8 @@ impl LeaseRun {
             }
             return WorkEnd::Released;
         }
-        let (path, end_for_others) = (record.path.clone(), record.end_for_others);
+        let path = record.path.clone();
+        let end_for_others = record.end_for_others;
         let guard = TimeLeaseGuard::begin(lease, record, Some(&self.id));
         if !guard.is_held() {
             return WorkEnd::Lost;
