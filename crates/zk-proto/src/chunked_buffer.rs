@@ -92,6 +92,12 @@ impl ChunkedBuffer {
         self.closed_chunks.into()
     }
 
+    #[cold]
+    fn begin_chunk(&mut self, bytes_min: usize) {
+        self.close_chunk();
+        self.open_chunk = BytesMut::with_capacity(CHUNK_BYTES.max(bytes_min));
+    }
+
     fn close_chunk(&mut self) {
         if !self.open_chunk.is_empty() {
             self.closed_chunks
@@ -101,12 +107,12 @@ impl ChunkedBuffer {
 }
 
 impl Writer for ChunkedBuffer {
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
         self.len += bytes.len();
         let room = self.open_chunk.capacity() - self.open_chunk.len();
         if bytes.len() > room && self.len > CHUNK_BYTES {
-            self.close_chunk();
-            self.open_chunk = BytesMut::with_capacity(CHUNK_BYTES.max(bytes.len()));
+            self.begin_chunk(bytes.len());
         }
         self.open_chunk.extend_from_slice(bytes);
     }

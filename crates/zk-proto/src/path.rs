@@ -159,7 +159,7 @@ pub fn join(parent: &str, name: &str) -> String {
 /// Splits a path into its parent's path and its name. `None` if no name follows a slash, as in `/`.
 #[must_use]
 pub fn split(path: &str) -> Option<(&str, &str)> {
-    let (parent, name) = path.rsplit_once('/').filter(|(_, name)| !name.is_empty())?;
+    let (parent, name) = split_at_last_slash(path).filter(|(_, name)| !name.is_empty())?;
     Some((if parent.is_empty() { "/" } else { parent }, name))
 }
 
@@ -167,10 +167,17 @@ pub fn split(path: &str) -> Option<(&str, &str)> {
 #[must_use]
 #[inline]
 pub fn parent_of(path: &str) -> &str {
-    match path.rsplit_once('/') {
+    match split_at_last_slash(path) {
         None | Some(("", _)) => "/",
         Some((parent, _)) => parent,
     }
+}
+
+/// `str::rsplit_once` takes three times as many instructions for a usual name.
+#[inline]
+fn split_at_last_slash(path: &str) -> Option<(&str, &str)> {
+    let slash = memchr::memrchr(b'/', path.as_bytes())?;
+    Some((path.get(..slash)?, path.get(slash + 1..)?))
 }
 
 /// Java checks UTF-16 units, so it rejects every character above U+FFFF as a surrogate.

@@ -134,7 +134,14 @@ impl RestoreCommand {
             .map_err(|_| AdminError::stopping())?;
         let backup = backup?;
         let peer = caller.peer;
-        let ticket = obtain_ticket(server, caller, &backup, options.ticket).await?;
+        let ticket = obtain_ticket(
+            server,
+            caller,
+            backup.zxid(),
+            backup.checksum(),
+            options.ticket,
+        )
+        .await?;
         let zxid = backup.zxid();
         warn!(%peer, %zxid, %ticket, "restarting to restore an uploaded snapshot");
         let start_delay = self.submit(backup, ticket, options.start_delay).await?;
@@ -179,7 +186,8 @@ impl RestoreCommand {
 async fn obtain_ticket(
     server: &ServerContext,
     caller: Credentials,
-    backup: &Backup,
+    backup_zxid: Zxid,
+    checksum: u64,
     given: Option<RestoreTicket>,
 ) -> Result<RestoreTicket, AdminError> {
     let state = server.query_core(move |core| {
@@ -191,16 +199,16 @@ async fn obtain_ticket(
         Ok::<_, AdminError>((core.last_zxid().max(epoch_start), old_id))
     });
     let (newest_zxid, old_id) = state.await.ok_or_else(AdminError::stopping)??;
-    let known = newest_zxid.max(backup.zxid());
+    let known = newest_zxid.max(backup_zxid);
     let clock = clock_epoch();
     if let Some(ticket) = given {
-        let checked = ticket.check(backup.checksum(), known, clock);
+        let checked = ticket.check(checksum, known, clock);
         return checked.map(|()| ticket).map_err(bad_request);
     }
     // Members with unrelated ids stop, and their uploads could then no longer arrive.
     let unused_id = generate_cluster_id();
     let id = old_id.map_or(unused_id, |old_id| old_id.successor(unused_id));
-    let ticket = RestoreTicket::issue(id, backup.checksum(), known, clock).map_err(bad_request)?;
+    let ticket = RestoreTicket::issue(id, checksum, known, clock).map_err(bad_request)?;
     match ticket.clock_wait(clock) {
         Some(wait) => tokio::time::sleep(wait).await,
         None => warn!(

@@ -95,7 +95,10 @@ impl PrepProcessor {
                 multi.expansion = None;
                 return Some(Ok(Some(part)));
             }
-            Some((ExpandedOps::Found(ops), _)) => ops.next()?,
+            Some((ExpandedOps::Found(ops), _)) => {
+                multi.parts.reserve(ops.len() + 1);
+                ops.next()?
+            }
             Some((search, _)) => {
                 let steps_before = self.search_budget.steps_done();
                 let result = self.advance_search(context, search);

@@ -19,7 +19,7 @@ use zk_proto::{SessionId, StatPersisted, Zxid};
 
 use crate::ChangeCounts;
 use crate::scheduler::cost::{change_steps, lookup_steps};
-use crate::tree::{self, NodeDigest, PathBuilder, RecentDirectory, SharedAcl, Tree};
+use crate::tree::{self, NodeDigest, PathBuilder, SharedAcl, Tree};
 use crate::util::hash::PathHasher;
 
 /// A znode after the outstanding changes.
@@ -69,7 +69,6 @@ struct QueuedChange {
 pub(super) struct OutstandingChanges {
     changes: HashTable<LatestChange>,
     hasher: PathHasher,
-    recent_directory: RecentDirectory,
     queue: VecDeque<QueuedChange>,
     /// The number of changes that were ever added.
     queued_total: u64,
@@ -135,7 +134,6 @@ impl OutstandingChanges {
         Self {
             changes: HashTable::new(),
             hasher: PathHasher::new(tree.hash_key().clone()),
-            recent_directory: RecentDirectory::default(),
             queue: VecDeque::new(),
             queued_total: 0,
             created_ephemerals: BTreeMap::new(),
@@ -173,7 +171,7 @@ impl OutstandingChanges {
         let hash = self.hash_path(path);
         let is_vacant = match self.latest_change(hash, path) {
             Some(change) => change.node.is_none(),
-            None => tree.get_sibling(&mut self.recent_directory, path).is_none(),
+            None => tree.get(path).is_none(),
         };
         is_vacant.then_some(hash)
     }

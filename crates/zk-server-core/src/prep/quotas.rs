@@ -89,7 +89,7 @@ impl OutstandingQuotas {
         }
         let mut applied = tree.ancestor_quota_limits(path).peekable();
         let mut nearest = None;
-        for (prefix, hash) in self.key.prefix_hashes(path) {
+        for (prefix, hash) in self.key.prefix_hashes(path, |_| true) {
             let here = applied.next_if(|(quota, _)| quota.len() == prefix.len());
             let pending = self.limits.raw_entry();
             let values = match pending.from_hash(hash, |quota| quota == prefix) {

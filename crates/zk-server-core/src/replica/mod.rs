@@ -33,6 +33,7 @@ mod long_read;
 mod long_txn;
 mod multi_read;
 mod page;
+mod path_lengths;
 mod queue;
 mod reader;
 mod requests;

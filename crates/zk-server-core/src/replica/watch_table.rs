@@ -34,6 +34,7 @@ use hashbrown::HashTable;
 use zk_proto::EventType;
 use zk_proto::path::parent_of;
 
+use super::path_lengths::PathLengths;
 use crate::WatchSummary;
 use crate::memory::allocation::allocation_bytes;
 use crate::session::ConnSlot;
@@ -226,6 +227,9 @@ pub(crate) struct WatchTable {
     /// Numbers of the watched paths, by path.
     path_ids: Box<[HashTable<u32>]>,
     paths: WatchedPaths,
+    path_lengths: PathLengths,
+    /// Has the path of each recursive watch.
+    recursive_lengths: PathLengths,
     watchers: Slab<ConnectionWatches>,
     /// The watcher of each connection slot, if the connection has ever set a watch.
     by_slot: Vec<Option<u32>>,
@@ -248,6 +252,8 @@ impl WatchTable {
             key,
             path_ids: (0..SHARDS).map(|_| HashTable::new()).collect(),
             paths: WatchedPaths::default(),
+            path_lengths: PathLengths::new(),
+            recursive_lengths: PathLengths::new(),
             watchers: Slab::new(),
             by_slot: Vec::new(),
             closed_watchers: VecDeque::new(),
@@ -322,8 +328,11 @@ impl WatchTable {
             WatchListKind::Children if is_new => self.summary.child_watches += 1,
             WatchListKind::Data | WatchListKind::Children => {}
         }
-        watched.recursive_count += u32::from(is_new_recursive);
-        self.recursive_count += usize::from(is_new_recursive);
+        if is_new_recursive {
+            watched.recursive_count += 1;
+            self.recursive_count += 1;
+            self.recursive_lengths.insert(path);
+        }
     }
 
     /// Whether the connection watches the path in any of the modes.
@@ -431,13 +440,13 @@ impl WatchTable {
             || self.recursive_count > 0 && self.watched_ancestors(path).next().is_some()
     }
 
-    /// Numbers of the watched ancestors of `path`.
+    /// Numbers of the ancestors of `path` that have a recursive watch.
     fn watched_ancestors(&self, path: &str) -> impl Iterator<Item = u32> {
-        let prefixes = self.key.prefix_hashes(path);
-        let ancestors = prefixes.filter(|(prefix, _)| prefix.len() < path.len());
-        let root = ("/", self.key.hash_one("/"));
-        let all = core::iter::once(root).chain(ancestors);
-        all.filter_map(|(ancestor, hash)| self.find_hashed(ancestor, hash))
+        let is_wanted = |length| length < path.len() && self.recursive_lengths.may_contain(length);
+        let ancestors = self.key.prefix_hashes(path, is_wanted);
+        let numbers = ancestors.filter_map(|(ancestor, hash)| self.find_hashed(ancestor, hash));
+        let all = self.find_path_number("/").into_iter().chain(numbers);
+        all.filter(|&number| self.paths.get(number).recursive_count > 0)
     }
 
     /// The lists that an event matches, each with its number of matching watches. The deletion of a
@@ -580,6 +589,7 @@ impl WatchTable {
         if before.is_some_and(|before| (before & modes).intersects(WatchModes::RECURSIVE)) {
             self.recursive_count -= 1;
             watched.recursive_count -= 1;
+            self.recursive_lengths.remove(&watched.path);
         }
         let list = watched.entries_mut(watch_list);
         let entry = list.get_mut(index).expect(INCONSISTENT_TABLE_MESSAGE);
@@ -647,6 +657,9 @@ impl WatchTable {
     }
 
     fn find_path_number(&self, path: &str) -> Option<u32> {
+        if !self.path_lengths.may_contain(path.len()) {
+            return None;
+        }
         self.find_hashed(path, self.key.hash_one(path))
     }
 
@@ -673,6 +686,7 @@ impl WatchTable {
             payer: watcher,
         };
         self.charge(watcher, path_bytes(path));
+        self.path_lengths.insert(path);
         let number = self.paths.insert(watched, self.reuses_path_ids);
         let (key, watched) = (&self.key, &self.paths);
         let hash = key.hash_one(path);
@@ -692,6 +706,7 @@ impl WatchTable {
         let Some(watched) = self.paths.entry(number).take_if(is_unwatched) else {
             return;
         };
+        self.path_lengths.remove(&watched.path);
         let hash = self.key.hash_one(&*watched.path);
         let shard = self
             .path_ids
@@ -774,7 +789,7 @@ mod tests {
         for path in ["/a", "/b/x", "/c/x/y"] {
             assert!(watches.may_trigger(path), "{path}");
         }
-        for path in ["/d", "/d/a", "/cc/x/y"] {
+        for path in ["/d", "/d/a", "/cc/x/y", "/a/x/y"] {
             assert!(!watches.may_trigger(path), "{path}");
         }
     }

@@ -183,6 +183,7 @@ impl Tree {
         match txn {
             Txn::Multi(parts) => {
                 let (_, part) = parts.get(next)?;
+                applied.outcomes.reserve_exact(parts.len() - next);
                 applied
                     .outcomes
                     .push(self.process_op(header, part, collector));
@@ -361,10 +362,7 @@ impl Tree {
     ) -> Result<TxnOutcome, ErrorCode> {
         let path = new.path;
         let (parent_path, name) = split_path(path).ok_or(ErrorCode::NO_NODE)?;
-        let mut recent = core::mem::take(&mut self.recent_directory);
-        let parent = recent.find(self, parent_path);
-        self.recent_directory = recent;
-        let parent = parent.ok_or(ErrorCode::NO_NODE)?;
+        let parent = self.find_directory(parent_path).ok_or(ErrorCode::NO_NODE)?;
         let acl = self.acls.acquire(new.acl);
         self.raise_cversion(parent, new.parent_cversion, header.zxid);
         if let Some(existing) = self.child(parent, name) {
@@ -406,7 +404,7 @@ impl Tree {
         collector: &mut OptionalCollector<'_, '_>,
     ) -> Result<TxnOutcome, ErrorCode> {
         let (parent_path, name) = split_path(path).ok_or(ErrorCode::NO_NODE)?;
-        let parent = self.find(parent_path).ok_or(ErrorCode::NO_NODE)?;
+        let parent = self.find_directory(parent_path).ok_or(ErrorCode::NO_NODE)?;
         self.raise_pzxid(parent, zxid);
         let id = self.child(parent, name).ok_or(ErrorCode::NO_NODE)?;
         self.delete_subtree(path, id, collector);

@@ -5,15 +5,14 @@
 //! entries. A clone is a view that shares each shard until the original changes it.
 
 use alloc::boxed::Box;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 use triomphe::Arc;
 
+use super::ROOT_ID;
 use super::node::{self, NodePages, NodeRecord};
-use super::{ROOT_ID, Tree};
 use crate::util::hash::{HashKey, is_sparse};
 
 /// Comparing the names of this many children costs less than hashing one name. The upper levels of
@@ -48,30 +47,6 @@ pub(super) struct UnindexedNodes {
 struct ChildHash {
     shard: usize,
     in_shard: u32,
-}
-
-/// The last directory that was looked up in a tree. A multi often creates many siblings, and then
-/// finds their parent only once.
-#[derive(Debug, Default)]
-pub(crate) struct RecentDirectory {
-    /// Empty for the root.
-    path: String,
-    id: u32,
-    /// The tree's count at the time of the lookup.
-    removed_count: u64,
-}
-
-impl RecentDirectory {
-    /// The number of the node at `path`. The tree must be the same one in each call.
-    pub(super) fn find(&mut self, tree: &Tree, path: &str) -> Option<u32> {
-        if self.path != path || self.removed_count != tree.removed_count {
-            self.id = tree.find(path)?;
-            self.removed_count = tree.removed_count;
-            self.path.clear();
-            self.path.push_str(path);
-        }
-        Some(self.id)
-    }
 }
 
 impl ChildIndex {

@@ -25,6 +25,7 @@ mod node_batch;
 mod order;
 mod quota;
 mod read;
+mod recent_directories;
 mod restore;
 pub(crate) mod size;
 mod view;
@@ -39,6 +40,7 @@ use crate::util::hash::HashKey;
 use acl::{AclCache, AclId};
 use arena::NO_SLOT;
 use node::{DataVersion, NAME_BYTES_MAX, NodeArena, NodeExtras, NodeRecord};
+use recent_directories::RecentDirectories;
 
 pub use acl::SharedAcl;
 pub(crate) use acl::WeakAcl;
@@ -50,7 +52,7 @@ pub(crate) use fuzzy::FuzzyDigestCheck;
 pub use fuzzy::FuzzyRange;
 pub use load::{LogReplay, RecoveredState, RecoveryError, TreeLoader};
 pub use log_tail::LogTail;
-pub(crate) use lookup::{ChildIndex, RecentDirectory};
+pub(crate) use lookup::ChildIndex;
 pub(crate) use node::client_stat;
 pub use node_batch::NodeBatch;
 pub use quota::Quota;
@@ -80,10 +82,7 @@ pub struct Tree {
     options: TreeOptions,
     nodes: NodeArena,
     child_index: ChildIndex,
-    /// The parent of the last created node.
-    recent_directory: RecentDirectory,
-    /// Number of nodes that were ever removed. A later node can have the number of such a node.
-    removed_count: u64,
+    recent_directories: RecentDirectories,
     acls: AclCache,
     ephemerals: BTreeMap<SessionId, SessionEphemerals>,
     ephemeral_count: usize,
@@ -185,8 +184,7 @@ impl Tree {
             options,
             nodes: NodeArena::new(),
             child_index: ChildIndex::new(key.clone()),
-            recent_directory: RecentDirectory::default(),
-            removed_count: 0,
+            recent_directories: RecentDirectories::new(),
             acls: AclCache::new(key),
             ephemerals: BTreeMap::new(),
             ephemeral_count: 0,
@@ -209,7 +207,21 @@ impl Tree {
 
     /// The number of the node at `path`. Both `"/"` and `""` name the root.
     fn find(&self, path: &str) -> Option<u32> {
-        self.child_index.find_path(self.nodes.pages(), path)
+        match split_path(path) {
+            // The parent of `//a` is not the root.
+            None | Some(("/", _)) => self.child_index.find_path(self.nodes.pages(), path),
+            Some((parent, name)) => self.child(self.find_directory(parent)?, name),
+        }
+    }
+
+    /// Like [`find`](Self::find), for the parent of a node.
+    #[inline]
+    fn find_directory(&self, path: &str) -> Option<u32> {
+        if path.is_empty() {
+            return Some(ROOT_ID);
+        }
+        let look_up = || self.child_index.find_path(self.nodes.pages(), path);
+        self.recent_directories.find(path, look_up)
     }
 
     #[inline]
@@ -337,7 +349,7 @@ impl Tree {
         self.unsorted.remove(&id);
         let removed = node::remove(&mut self.nodes, id);
         self.superseded_body_bytes += removed.viewed_body_bytes(self.viewed_zxid);
-        self.removed_count += 1;
+        self.recent_directories.forget(path, id);
         self.acls.release(removed.acl);
         if !self.out_of_sequence.is_empty() {
             self.out_of_sequence.remove(&(removed.parent, id));

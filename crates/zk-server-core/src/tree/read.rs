@@ -11,9 +11,9 @@ use zk_proto::{EphemeralOwner, SessionId, Stat, StatPersisted, Zxid};
 use super::acl::{AclLists, SharedAcl};
 use super::arena::NO_SLOT;
 use super::digest::NodeDigest;
-use super::lookup::{ChildIndex, RecentDirectory};
+use super::lookup::ChildIndex;
 use super::node::{self, NodePages, NodeRecord};
-use super::{ROOT_ID, Tree, split_path};
+use super::{ROOT_ID, Tree};
 
 /// The position of a walk over containers and znodes with a time to live. The default is the
 /// beginning.
@@ -29,19 +29,6 @@ impl Tree {
     #[must_use]
     pub fn get(&self, path: &str) -> Option<NodeRef<'_>> {
         self.find(path).map(|id| self.node(id))
-    }
-
-    /// Like [`get`](Self::get), and faster for one sibling after the other.
-    pub(crate) fn get_sibling(
-        &self,
-        recent: &mut RecentDirectory,
-        path: &str,
-    ) -> Option<NodeRef<'_>> {
-        match split_path(path) {
-            // The parent of `//a` is not the root.
-            None | Some(("/", _)) => self.get(path),
-            Some((parent, name)) => self.node(recent.find(self, parent)?).child(name),
-        }
     }
 
     /// The znode at `path`, or else its nearest ancestor that exists.

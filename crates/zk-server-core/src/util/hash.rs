@@ -28,19 +28,25 @@ impl HashKey {
     }
 
     /// The ancestors of `path` below the root, and then `path` itself, each with its
-    /// [`hash_one`](BuildHasher::hash_one).
+    /// [`hash_one`](BuildHasher::hash_one). The result has only those with a wanted length.
     ///
     /// All hashes together take one pass over the text. Hashing each ancestor separately would be
     /// too slow, because a path can have a thousand ancestors and 64 KiB.
-    pub(crate) fn prefix_hashes<'a>(&self, path: &'a str) -> impl Iterator<Item = (&'a str, u64)> {
+    pub(crate) fn prefix_hashes<'a>(
+        &self,
+        path: &'a str,
+        is_wanted: impl Fn(usize) -> bool,
+    ) -> impl Iterator<Item = (&'a str, u64)> {
         let mut hasher = self.0;
         let mut hashed = 0;
-        let slashes = path.match_indices('/').map(|(at, _)| at).skip(1);
-        slashes.chain([path.len()]).filter_map(move |end| {
-            hasher.write(path.as_bytes().get(hashed..end)?);
-            hashed = end;
-            Some((path.get(..end)?, finish_str_hash(hasher)))
-        })
+        let slashes = memchr::memchr_iter(b'/', path.as_bytes()).skip(1);
+        let ends = slashes.chain([path.len()]);
+        ends.filter(move |&end| is_wanted(end))
+            .filter_map(move |end| {
+                hasher.write(path.as_bytes().get(hashed..end)?);
+                hashed = end;
+                Some((path.get(..end)?, finish_str_hash(hasher)))
+            })
     }
 }
 
@@ -134,7 +140,9 @@ mod tests {
                 &["/name", "/name/of eight bytes", "/name/of eight bytes/ü"],
             ),
         ] {
-            let prefixes: Vec<_> = key.prefix_hashes(path).collect();
+            let prefixes: Vec<_> = key.prefix_hashes(path, |_| true).collect();
+            let whole = key.prefix_hashes(path, |length| length == path.len());
+            assert!(whole.eq([(path, key.hash_one(path))]));
             assert!(
                 prefixes
                     .iter()

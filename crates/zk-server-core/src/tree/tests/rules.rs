@@ -13,8 +13,8 @@ use zk_proto::{
 
 use super::model::txn_header;
 use crate::tree::{
-    LogReplay, RecentDirectory, RecoveryError, Tree, TreeLoader, TreeOptions, TxnOutcome,
-    ZnodeChange, ZnodeChangeKind,
+    LogReplay, RecoveryError, Tree, TreeLoader, TreeOptions, TxnOutcome, ZnodeChange,
+    ZnodeChangeKind,
 };
 
 const OPTIONS: TreeOptions = TreeOptions {
@@ -135,9 +135,8 @@ fn the_root_has_two_paths_and_an_invalid_path_has_no_node() {
 #[test]
 fn a_creation_does_not_find_a_deleted_parent_whose_number_is_in_use_again() {
     let mut tree = tree_with(&["/a", "/a/child"]);
-    let mut recent = RecentDirectory::default();
-    assert!(tree.get_sibling(&mut recent, "/a/child").is_some());
-    assert!(tree.get_sibling(&mut recent, "//a").is_none());
+    assert!(tree.get("/a/child").is_some());
+    assert!(tree.get("//a").is_none());
     for path in ["/a/child", "/a"] {
         apply(&mut tree, &delete_txn(path));
     }
@@ -146,8 +145,8 @@ fn a_creation_does_not_find_a_deleted_parent_whose_number_is_in_use_again() {
     for path in ["/c", "/c/child"] {
         apply(&mut tree, &create_txn(path, -1));
     }
-    assert!(tree.get_sibling(&mut recent, "/a/child").is_none());
-    assert!(tree.get_sibling(&mut recent, "/c/child").is_some());
+    assert!(tree.get("/a/child").is_none());
+    assert!(tree.get("/c/child").is_some());
 }
 
 #[test]
