@@ -60,6 +60,8 @@ pub(crate) struct ServerContext {
     buffers: Arc<SlotPool>,
     pub(crate) client_ports: ClientPorts,
     pub(crate) security: Arc<Security>,
+    /// Further threads for the connections of clients.
+    pub(crate) connection_runtime: Option<tokio::runtime::Handle>,
     /// `None` for a standalone server.
     pub(crate) peers: Option<Arc<PeerContext>>,
     /// The status that the loop reported last.
@@ -101,6 +103,7 @@ impl ServerContext {
             memory,
             client_ports: ClientPorts::new(&config.client_port),
             security: Arc::default(),
+            connection_runtime: None,
             peers: None,
             acl_checks: FairMutex::default(),
             snapshot_limiter: snapshot::rate_limiter(&config.admin),

@@ -289,7 +289,7 @@ fn check_config(args: &ConfigArgs, prints_defaults: bool) -> Result<(), ServerEr
     let mut loaded = load_config(args)?;
     export_krb5_conf(&loaded.config)?;
     let security = describe_security(&loaded.config)?;
-    let runtime = build_runtime(1).map_err(system_error("cannot start the runtime"))?;
+    let runtime = build_runtime().map_err(system_error("cannot start the runtime"))?;
     let warnings = runtime.block_on(check_start(&loaded.config))?;
     loaded.effective.warnings.extend(warnings);
     loaded
@@ -354,7 +354,7 @@ fn check_alive(args: &ConfigArgs) -> Result<(), ServerError> {
 
 /// Returns the role of the running server, or the reason why it has none.
 fn probe_server(config: &Config) -> Result<io::Result<String>, ServerError> {
-    let runtime = build_runtime(1).map_err(system_error("cannot start the runtime"))?;
+    let runtime = build_runtime().map_err(system_error("cannot start the runtime"))?;
     let role = runtime.block_on(query_role(config));
     runtime.shutdown_background();
     Ok(role)
@@ -492,11 +492,10 @@ fn serve(
 ) -> Result<ExitCode, ServerError> {
     raise_file_limit();
     start_memory_thread().map_err(system_error("cannot start a thread"))?;
-    let runtime = build_runtime(threads).map_err(system_error("cannot start the runtime"))?;
-    info!(
-        threads = runtime.metrics().num_workers(),
-        "started the runtime"
-    );
+    let runtime = build_runtime().map_err(system_error("cannot start the runtime"))?;
+    let pool = build_connection_pool(threads).map_err(system_error("cannot start a thread"))?;
+    let pool_threads = pool.as_ref().map_or(0, |pool| pool.metrics().num_workers());
+    info!(threads = 1 + pool_threads, "started the runtime");
     let ended = runtime.block_on(async {
         let mut terminate =
             signal(SignalKind::terminate()).map_err(system_error("cannot wait for signals"))?;
@@ -510,7 +509,8 @@ fn serve(
         let mut servers = Vec::new();
         let starting = async {
             for builder in builders {
-                servers.push(builder.start().await?);
+                let handle = pool.as_ref().map(|pool| pool.handle().clone());
+                servers.push(builder.connection_runtime(handle).start().await?);
             }
             Ok::<_, ServerError>(())
         };
@@ -538,7 +538,9 @@ fn serve(
     });
     // Do not wait for background work. An interrupted start may still read data, and the look-up of
     // an address takes long if no name server answers.
-    runtime.shutdown_background();
+    for runtime in pool.into_iter().chain([runtime]) {
+        runtime.shutdown_background();
+    }
     ended
 }
 
@@ -561,17 +563,21 @@ fn default_threads() -> usize {
     (cpus / 2).max(1)
 }
 
-/// A single thread needs no scheduler that wakes other threads.
-fn build_runtime(threads: usize) -> io::Result<Runtime> {
-    let mut builder = match threads {
-        1 => Builder::new_current_thread(),
-        workers => {
-            let mut builder = Builder::new_multi_thread();
-            builder.worker_threads(workers);
-            builder
-        }
-    };
-    builder.enable_all().build()
+/// The loop, the links between the servers and the first connections share one thread. So a write
+/// wakes no thread other than that of the log.
+fn build_runtime() -> io::Result<Runtime> {
+    Builder::new_current_thread().enable_all().build()
+}
+
+/// Starts all other threads. They serve the further connections.
+fn build_connection_pool(threads: usize) -> io::Result<Option<Runtime>> {
+    if threads == 1 {
+        return Ok(None);
+    }
+    let mut builder = Builder::new_multi_thread();
+    builder.worker_threads(threads - 1);
+    builder.thread_name("zk-connections");
+    builder.enable_all().build().map(Some)
 }
 
 /// Runs servers until the first one stops by itself. An ensemble has started when all its members

@@ -154,6 +154,21 @@ async fn a_server_uses_the_configured_number_of_threads() {
 }
 
 #[tokio::test]
+async fn connections_on_all_threads_get_replies_and_end_with_the_server() {
+    let dir = tempdir().unwrap();
+    let mut command = server_command();
+    command.env("ZK_THREADS", "3");
+    let (child, address, _log) = start_foreground_with(command, dir.path(), "maxClientCnxns=0\n");
+    // The first 128 connections share the thread of the loop.
+    let mut clients = futures::future::join_all((0..150).map(|_| open_session(address))).await;
+    for (index, client) in clients.iter_mut().enumerate() {
+        let request = create_request(&format!("/{index}"), b"");
+        client.call_ok(request).await.unwrap();
+    }
+    assert_eq!(stop_with_signal(child, Signal::TERM), Some(0));
+}
+
+#[tokio::test]
 async fn a_server_stops_although_nobody_reads_its_audit_log() {
     let dir = tempdir().unwrap();
     let (child, address, _log) = start_with_unread_log(dir.path(), "audit.enable=true", "info");

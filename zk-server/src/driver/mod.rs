@@ -21,10 +21,11 @@ mod session_queues;
 mod tests;
 mod txn_latencies;
 
-use std::future::ready;
+use std::future::{poll_fn, ready};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -104,12 +105,13 @@ impl ServerDriver {
             }
             None => (None, PeerReceivers::for_standalone()),
         };
+        let has_peers = ensemble.is_some();
         let dispatcher = EffectDispatcher::new(Arc::clone(&server), storage, audit, ensemble);
         let mut state = LoopState::new(core, server, dispatcher, memory_bytes_max);
         let mut stop = pin!(stop.cancelled());
         let mut waiting = Vec::with_capacity(MESSAGES_PER_ITERATION);
-        // On a single-threaded runtime, connections and links can run only while the loop yields.
-        // They may already have messages for this iteration.
+        // On a single-threaded runtime, connections and links can run only while the loop waits or
+        // yields. They must write the replies of one iteration before the next one begins.
         let shares_thread = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
         // The deadline to which the timer is set.
         let mut armed = None;
@@ -132,23 +134,31 @@ impl ServerDriver {
             }
             let (mut from_disk, mut from_election) = (None, None);
             let (mut from_peer, mut from_leader) = (None, None);
+            let reads_learners = has_peers && state.core.accepts_learner_packets();
+            let reads_leader = has_peers && state.core.accepts_leader_packets();
+            let mut has_waited = false;
+            let note_wait = poll_fn(|_| {
+                has_waited = true;
+                Poll::Pending
+            });
             tokio::select! {
                 biased;
                 () = &mut stop, if state.shutdown_deadline.is_none() => {
                     state.begin_shutdown(clock.now());
                 }
                 Some(from) = from_storage.recv() => from_disk = Some(from),
-                Some(from) = peers.from_election.recv() => from_election = Some(from),
-                Some(from) = peers.from_others.recv(), if state.core.accepts_learner_packets() => {
+                Some(from) = peers.from_election.recv(), if has_peers => from_election = Some(from),
+                Some(from) = peers.from_others.recv(), if reads_learners => {
                     from_peer = Some(from);
                 }
-                Some(from) = peers.from_leader.recv(), if state.core.accepts_leader_packets() => {
+                Some(from) = peers.from_leader.recv(), if reads_leader => {
                     from_leader = Some(from);
                 }
                 Some(query) = queries.recv() => query(&mut state.core),
                 _ = messages.recv_many(&mut waiting, MESSAGES_PER_ITERATION) => {}
                 () = &mut timer, if armed.is_some() => armed = None,
                 () = ready(()), if has_work => {}
+                () = note_wait => {}
             }
             // An arm can starve all later ones, so each iteration also serves the other sources.
             let has_skipped_queries = from_disk.is_some()
@@ -158,7 +168,7 @@ impl ServerDriver {
             if has_skipped_queries && let Ok(query) = queries.try_recv() {
                 query(&mut state.core);
             }
-            if shares_thread || has_work {
+            if shares_thread && !has_waited || has_work {
                 yield_now().await;
             }
             let now = clock.now();
@@ -166,11 +176,13 @@ impl ServerDriver {
             while let Some(from) = from_disk.take().or_else(|| from_storage.try_recv().ok()) {
                 state.on_storage_message(now, from)?;
             }
-            state.take_packets(now, from_election, &mut peers.from_election, |_| true)?;
-            let accepts = Core::accepts_learner_packets;
-            state.take_packets(now, from_peer, &mut peers.from_others, accepts)?;
-            let accepts = Core::accepts_leader_packets;
-            state.take_packets(now, from_leader, &mut peers.from_leader, accepts)?;
+            if has_peers {
+                state.take_packets(now, from_election, &mut peers.from_election, |_| true)?;
+                let accepts = Core::accepts_learner_packets;
+                state.take_packets(now, from_peer, &mut peers.from_others, accepts)?;
+                let accepts = Core::accepts_leader_packets;
+                state.take_packets(now, from_leader, &mut peers.from_leader, accepts)?;
+            }
             while waiting.len() < MESSAGES_PER_ITERATION
                 && let Ok(message) = messages.try_recv()
             {
@@ -382,10 +394,9 @@ impl LoopState {
         accepts: fn(&Core) -> bool,
     ) -> Result<(), ServerError> {
         for _ in 0..MESSAGES_PER_ITERATION {
-            let has_more = || self.dispatcher.ensemble.is_some() && accepts(&self.core);
             let next = first
                 .take()
-                .or_else(|| has_more().then(|| queue.try_recv().ok())?);
+                .or_else(|| accepts(&self.core).then(|| queue.try_recv().ok())?);
             let Some(from) = next else { break };
             self.on_peer_message(now, from)?;
         }

@@ -54,6 +54,7 @@ pub(crate) struct InstanceEnvironment {
     pub(crate) clock: ServerClock,
     pub(crate) status: watch::Sender<ServerStatus>,
     pub(crate) security: Arc<Security>,
+    pub(crate) connection_runtime: Option<tokio::runtime::Handle>,
     /// The memory in the configuration. An embedded server can have only a part of its process.
     pub(crate) memory_bytes_max: usize,
     /// Cancelled to stop the server for good.
@@ -138,6 +139,7 @@ impl ServerInstance {
         server.stop = environment.stop.child_token();
         server.status = environment.status.clone();
         (server.client_ports, server.security) = (client_ports, Arc::clone(security));
+        server.connection_runtime = environment.connection_runtime.clone();
         server.peers = peers.as_ref().map(|(peers, _)| Arc::clone(peers));
         let server = Arc::new(server);
         if let (Some(peers), Some(ports)) = (&server.peers, peer_ports) {

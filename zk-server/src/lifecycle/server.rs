@@ -41,6 +41,7 @@ impl Server {
             config: Config::dev(Path::new("zk-data"), 0),
             file_system: Arc::new(RealFileSystem),
             peer_listeners: None,
+            connection_runtime: None,
         }
     }
 }
@@ -51,6 +52,17 @@ pub struct ServerBuilder {
     config: Config,
     file_system: Arc<dyn FileSystem>,
     peer_listeners: Option<PeerListeners>,
+    connection_runtime: Option<tokio::runtime::Handle>,
+}
+
+#[doc(hidden)]
+impl ServerBuilder {
+    /// Sets a runtime that serves further clients once the server's own runtime has many.
+    #[must_use]
+    pub fn connection_runtime(mut self, runtime: Option<tokio::runtime::Handle>) -> Self {
+        self.connection_runtime = runtime;
+        self
+    }
 }
 
 impl ServerBuilder {
@@ -121,6 +133,7 @@ impl ServerBuilder {
         let environment = InstanceEnvironment {
             security: Arc::new(security),
             file_system: self.file_system,
+            connection_runtime: self.connection_runtime,
             clock: ServerClock::start(),
             status: watch::Sender::default(),
             memory_bytes_max: self.config.core.memory.memory_bytes,

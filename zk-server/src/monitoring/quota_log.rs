@@ -111,8 +111,9 @@ pub(crate) fn namespace_entry<'a, T: Default>(
 
 /// The first name in a path, cut to a maximum length. Metrics about quotas are grouped by it.
 pub(crate) fn namespace(path: &str) -> &str {
-    let name = path.trim_start_matches('/').split('/').next();
-    truncate_text(name.unwrap_or_default(), NAMESPACE_BYTES_MAX)
+    let names = path.trim_start_matches('/');
+    let end = memchr::memchr(b'/', names.as_bytes()).unwrap_or(names.len());
+    truncate_text(names, end.min(NAMESPACE_BYTES_MAX))
 }
 
 fn truncate_text(text: &str, bytes_max: usize) -> &str {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
+use tokio::runtime::Handle;
 use tokio::task::yield_now;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
@@ -36,6 +37,9 @@ const FILES_RESERVED: u64 = 256;
 const CONNECTIONS_IN_RESERVE_MAX: usize = 4;
 /// Number of connections that are accepted before other tasks run.
 const ACCEPTS_PER_BATCH: u32 = 16;
+/// This many connections share the thread of the loop. On another thread, each request and each
+/// reply must wake a thread, which pays only if many connections keep the threads busy.
+const CONNECTIONS_BESIDE_LOOP_MAX: usize = 128;
 
 /// Opens the port on each address, or no port for [`ListenAddress::Nowhere`]. With port 0, the
 /// system chooses one port for all addresses.
@@ -203,6 +207,13 @@ pub(crate) async fn admit_connection(
                 .unwrap_or(stream);
         }
     };
+    let (stream, runtime) = match place_connection(stream, server, tasks.len()) {
+        Ok(placed) => placed,
+        Err(error) => {
+            server.registry.remove(&handle);
+            return warn_limited!(%peer, %error, "cannot pass a connection to another thread");
+        }
+    };
     if let Err(error) = set_options(&stream, server.config.client_port.has_keep_alive) {
         warn_limited!(%peer, %error, "cannot set the options of a socket");
     }
@@ -212,7 +223,24 @@ pub(crate) async fn admit_connection(
     handle.set_on_secure_port(tls.as_ref().is_some_and(|tls| !tls.accepts_plain));
     let sessionless = &server.registry.sessionless;
     let slot = sessionless.take(SlotOwner::new(peer.ip()), 1);
-    tasks.spawn(serve(stream, tls, slot, handle, Arc::clone(server)));
+    let connection = serve(stream, tls, slot, handle, Arc::clone(server));
+    tasks.spawn_on(connection, &runtime);
+}
+
+/// Chooses the runtime of a connection, and registers its socket there.
+fn place_connection(
+    stream: TcpStream,
+    server: &ServerContext,
+    open_connections: usize,
+) -> io::Result<(TcpStream, Handle)> {
+    match &server.connection_runtime {
+        Some(runtime) if open_connections >= CONNECTIONS_BESIDE_LOOP_MAX => {
+            let socket = stream.into_std()?;
+            let _entered = runtime.enter();
+            Ok((TcpStream::from_std(socket)?, runtime.clone()))
+        }
+        _ => Ok((stream, Handle::current())),
+    }
 }
 
 fn set_options(stream: &TcpStream, keep_alive: bool) -> io::Result<()> {
