@@ -7,13 +7,14 @@
 //! |---|---|
 //! | `Handle`, `SessionRef` | `handle/recipe_support.rs` |
 //! | `ClientBuilder`, `Error`, `Create`, `ChildPages`, `Pending`, `Take`, `Txn` | its own file |
-//! | `OwnedNode` | its own file |
+//! | `OwnedNode`, `TxnOp` | its own file |
 
 pub use crate::codec::json_encoder::encode_json;
 pub use crate::codec::json_error::describe_json_error;
 pub use crate::codec::{decode_json, skip_byte_order_mark};
 #[cfg(unix)]
 pub use crate::driver::clock::time_since_boot;
+pub use crate::driver::delayed_starts::DelayedStart;
 pub use crate::driver::recipe_nodes::RecipeNodeKey;
 pub use crate::escape::{Escaped, is_control_character};
 pub use crate::net::connect_string::ConnectString;

@@ -38,7 +38,7 @@ pub(crate) fn membership_request(
     };
     let submission = SubmittedRequest {
         token: ReplySender::unmetered(result_sender),
-        request,
+        request: request.into(),
         pinned_generation: None,
         timeout: None,
         watcher: Some(WatcherId::INTERNAL),

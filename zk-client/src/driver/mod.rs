@@ -8,6 +8,7 @@
 pub(crate) mod clock;
 mod connection;
 pub(crate) mod deferred_close;
+pub(crate) mod delayed_starts;
 pub(crate) mod final_tasks;
 pub(crate) mod in_flight_limit;
 pub(crate) mod key_pool;

@@ -3,9 +3,9 @@
 //! They mean something only while their process uses them. A session that another client resumes
 //! would keep them for ever, so [`detach`](crate::Client::detach) deletes them.
 
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use hashbrown::HashMap;
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
@@ -25,7 +25,7 @@ pub(crate) struct RecipeNodes {
 
 #[derive(Debug, Default)]
 struct TargetTable {
-    by_key: BTreeMap<u64, CleanupTarget>,
+    by_key: HashMap<u64, CleanupTarget>,
     last_key: u64,
 }
 
@@ -60,8 +60,11 @@ impl RecipeNodes {
         !self.creates.is_empty()
     }
 
+    /// Returns the znodes in the order of their insertion.
     pub(super) fn take_all(&self) -> impl Iterator<Item = CleanupTarget> + use<> {
-        std::mem::take(&mut self.targets().by_key).into_values()
+        let mut targets = Vec::from_iter(self.targets().by_key.drain());
+        targets.sort_unstable_by_key(|(key, _)| *key);
+        targets.into_iter().map(|(_, target)| target)
     }
 
     fn targets(&self) -> MutexGuard<'_, TargetTable> {

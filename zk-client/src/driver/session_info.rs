@@ -1,6 +1,6 @@
 //! The state of one session, which the client's task shares with all handles.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use zk_proto::SessionId;
 
 use super::clock::SessionClock;
+use super::delayed_starts::DelayedStarts;
 use super::key_pool::KeyPool;
 use super::marker_refusals::MarkerRefusals;
 use super::path_locks::PathLocks;
@@ -40,6 +41,9 @@ pub(crate) struct SessionInfo {
     /// The session creates owned znodes with the same absolute path one at a time.
     pub(crate) fixed_name_locks: PathLocks,
     pub(crate) recipe_nodes: RecipeNodes,
+    pub(crate) delayed_starts: DelayedStarts,
+    /// The client's task learns only of the first lease and of the end of the last one.
+    pub(crate) lease_count: AtomicUsize,
 }
 
 impl SessionInfo {
@@ -65,6 +69,8 @@ impl SessionInfo {
             marker_refusals: std::sync::Mutex::default(),
             fixed_name_locks: PathLocks::default(),
             recipe_nodes: RecipeNodes::default(),
+            delayed_starts: DelayedStarts::default(),
+            lease_count: AtomicUsize::new(0),
         }
     }
 

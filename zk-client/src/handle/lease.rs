@@ -1,6 +1,7 @@
 //! Leases, which keep a session valid.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::AcqRel;
 
 use crate::command::DriverCommand;
 use crate::driver::deferred_close::DeferredClose;
@@ -28,7 +29,9 @@ pub struct Lease {
 
 impl Lease {
     pub(crate) fn new(session: SessionRef) -> Self {
-        session.send(DriverCommand::AddLease(session.generation()));
+        if session.info().lease_count.fetch_add(1, AcqRel) == 0 {
+            session.send(DriverCommand::AddLease(session.generation()));
+        }
         Self {
             _deferred_close: session.shared_state().deferred_close.upgrade(),
             session,
@@ -51,7 +54,9 @@ impl Lease {
 
 impl Drop for Lease {
     fn drop(&mut self) {
-        self.session
-            .send(DriverCommand::RemoveLease(self.session.generation()));
+        let session = &self.session;
+        if session.info().lease_count.fetch_sub(1, AcqRel) == 1 {
+            session.send(DriverCommand::RemoveLease(session.generation()));
+        }
     }
 }

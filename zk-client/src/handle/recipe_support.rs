@@ -1,7 +1,7 @@
 //! The methods of a handle that only our own crates use. They can change in any release.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use tokio::runtime;
 use tokio::task::JoinHandle;
@@ -14,6 +14,7 @@ use zk_proto::{Acl, Stat, Zxid};
 use super::{Handle, SessionRef};
 use crate::command::DriverCommand;
 use crate::driver::clock::SessionClock;
+use crate::driver::delayed_starts::{DelayedStart, DelayedStarts};
 use crate::driver::recipe_nodes::{RecipeNodeKey, RecipeNodes};
 use crate::error::Result;
 use crate::ops::admin::ReadSnapshot;
@@ -342,6 +343,12 @@ impl Handle {
 
 #[doc(hidden)]
 impl SessionRef {
+    /// Starts a value at this time of the session's runtime, unless it is dropped before.
+    pub fn start_if_alive_at(&self, time: Instant, value: Weak<dyn DelayedStart>) {
+        let session = self.pinned_session().expect("a session is pinned");
+        DelayedStarts::push(session, self.session_runtime(), time, value);
+    }
+
     /// Deletes a recipe's znode in the background, in place of its [`OwnedNode`].
     pub fn discard_recipe_node(&self, key: RecipeNodeKey) {
         if let Some(target) = self.info().recipe_nodes.remove(key) {

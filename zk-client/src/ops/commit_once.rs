@@ -20,7 +20,6 @@ use zk_proto::path::parent_of;
 use zk_proto::{Acl, MultiOp, OpCode, Stat};
 
 use super::Node;
-use super::lost_results::read_lost_results;
 use super::owned::{DeleteOnDrop, NodeDeletedFlag};
 use super::retry::{Retry, RetryPolicy};
 use super::txn::{Txn, TxnOp, TxnResult, mismatched_results_error};
@@ -70,13 +69,7 @@ impl Txn {
     /// # Cancel safety
     /// If you drop the future, the transaction may or may not be applied.
     pub async fn commit_once(self) -> Result<Vec<TxnResult>> {
-        match self.apply_once().await? {
-            AppliedTxn::WithReply { results, .. } => Ok(results),
-            AppliedTxn::WithoutReply { key } => {
-                let zxid = key.ok().map(|key| key.stat.mzxid);
-                Ok(read_lost_results(&self, zxid).await)
-            }
-        }
+        self.commit_once_by_ref().await
     }
 
     pub(super) async fn apply_once(&self) -> Result<AppliedTxn> {
@@ -119,7 +112,7 @@ impl Txn {
                 }
                 Err(error) => return Err(error.with_outcome(Outcome::NotApplied)),
             };
-            match key.commit(self.clone(), retry).await {
+            match key.commit(self, retry).await {
                 Ok(applied) => {
                     self.released.iter().for_each(NodeDeletedFlag::set);
                     return Ok(Some(applied));
@@ -282,12 +275,12 @@ impl IdempotencyKey {
     }
 
     /// Sends the transaction until its outcome is known. In an error, index 0 means the key.
-    async fn commit(self, txn: Txn, retry: &mut Retry) -> Result<AppliedTxn> {
-        let mut txn = self.add_to_txn(txn);
+    async fn commit(self, txn: &Txn, retry: &mut Retry) -> Result<AppliedTxn> {
         let mut outcome = Outcome::NotApplied;
         loop {
-            txn.timeout = retry.deadline.remaining();
-            let error = match txn.clone().await {
+            let mut attempt = self.add_to_txn(txn.clone());
+            attempt.timeout = retry.deadline.remaining();
+            let error = match attempt.await {
                 Ok(results) => {
                     self.return_to_session(1);
                     return Ok(AppliedTxn::with_key(results));

@@ -4,6 +4,7 @@
 //! applies the same rule, and sends an ordinary write. Only this way can meet a hidden hash.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use zk_proto::inheritance::{AclInheritance, AclRole, USER_PERMS};
 use zk_proto::path::parent_of;
@@ -28,7 +29,7 @@ pub(super) fn send<T: Send + 'static>(
     let is_extended = |op| matches!(op, &MultiOp::Extended(_));
     let needs_extensions = multi_ops(&outgoing.request).iter().any(is_extended);
     let first_reply = (needs_extensions || !zk.session().info().lacks_extensions()).then(|| {
-        let mut first = OutgoingRequest::new(outgoing.request.clone(), outgoing.timeout);
+        let mut first = OutgoingRequest::new(Arc::clone(&outgoing.request), outgoing.timeout);
         first.has_recovery = outgoing.has_recovery;
         first.send_unchanged(zk.clone(), on_overload, |_, response| Some(response))
     });
@@ -44,7 +45,7 @@ pub(super) fn send<T: Send + 'static>(
             }
         }
         // The reads are a large future, which most calls do not need.
-        let resolved = Box::pin(resolve_request(&zk, &mut outgoing.request));
+        let resolved = Box::pin(resolve_request(&zk, Arc::make_mut(&mut outgoing.request)));
         let resolved = deadline.run_with_timeout(resolved).await;
         resolved.ok_or_else(|| outgoing.unsent_error(&zk, ErrorKind::Timeout))??;
         outgoing.timeout = deadline.remaining();
@@ -69,7 +70,7 @@ fn has_refusal(request: &Request, response: &Response) -> bool {
     results.any(|(op, result)| is_invalid(result) && op.inheritance().is_some())
 }
 
-fn multi_ops(request: &Request) -> &[MultiOp] {
+pub(super) fn multi_ops(request: &Request) -> &[MultiOp] {
     match request {
         Request::Multi(ops) => ops,
         _ => &[],

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -174,7 +175,8 @@ pub(crate) enum OverloadPolicy {
 
 /// A request before it is sent. Its paths are absolute.
 pub(crate) struct OutgoingRequest {
-    pub(crate) request: Request,
+    /// Shared with the code that retries the request, or that interprets its reply.
+    pub(crate) request: Arc<Request>,
     pub(crate) timeout: Option<Duration>,
     /// The watcher that receives the events, if the request sets a watch.
     pub(crate) watcher: Option<WatcherId>,
@@ -185,9 +187,9 @@ pub(crate) struct OutgoingRequest {
 }
 
 impl OutgoingRequest {
-    pub(crate) fn new(request: Request, timeout: Option<Duration>) -> Self {
+    pub(crate) fn new(request: impl Into<Arc<Request>>, timeout: Option<Duration>) -> Self {
         Self {
-            request,
+            request: request.into(),
             timeout,
             watcher: None,
             event_sender: None,

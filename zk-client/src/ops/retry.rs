@@ -1,6 +1,7 @@
 //! Retries requests after temporary errors. See [`Handle::with_retry`].
 #![expect(clippy::disallowed_methods, reason = "repetitions have a deadline")]
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt;
@@ -231,7 +232,7 @@ pub(crate) fn send_with_retry<T: Send + 'static>(
     convert: ConvertResponseFn<T>,
 ) -> Pending<T> {
     let mut retry = Retry::new(&handle, outgoing.timeout);
-    let request = outgoing.request.clone();
+    let request = Arc::clone(&outgoing.request);
     let watcher = outgoing.watcher;
     let mut reply = outgoing.send_once(handle.clone(), OverloadPolicy::Wait, convert);
     Pending::from_future(async move {
@@ -241,7 +242,7 @@ pub(crate) fn send_with_retry<T: Send + 'static>(
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
-            let is_delete = matches!(request, Request::Delete { .. });
+            let is_delete = matches!(*request, Request::Delete { .. });
             if outcome == Outcome::Unknown && is_delete && error.kind() == ErrorKind::NoNode {
                 let deleted = convert(&handle, Response::Empty);
                 return Ok((deleted.expect("a delete has no content"), error.zxid()));
@@ -255,7 +256,8 @@ pub(crate) fn send_with_retry<T: Send + 'static>(
                 return Err(error);
             }
             retry.back_off_after(error).await?;
-            let mut outgoing = OutgoingRequest::new(request.clone(), retry.deadline.remaining());
+            let mut outgoing =
+                OutgoingRequest::new(Arc::clone(&request), retry.deadline.remaining());
             outgoing.watcher = watcher;
             reply = outgoing.send_once(handle.clone(), OverloadPolicy::Wait, convert);
         }

@@ -1,5 +1,6 @@
 //! Transactions of several writes, and requests of several reads.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,7 +9,10 @@ use zk_proto::{
     Stat,
 };
 
+use super::commit_once::AppliedTxn;
 use super::create::{Create, CreateOwned, parse_sequence_number};
+use super::inherited_acl::multi_ops;
+use super::lost_results::read_lost_results;
 use super::read::{Check, Node, copy_if_small};
 use super::stat_condition::StatCondition;
 use super::write::{Delete, Set};
@@ -31,6 +35,16 @@ use crate::session::ANY_VERSION;
 /// ```
 #[derive(Debug, Clone)]
 pub struct TxnOp(pub(crate) Result<MultiOp>);
+
+#[doc(hidden)]
+impl TxnOp {
+    /// Checks that a znode exists. The path is valid, and includes the chroot.
+    #[must_use]
+    pub fn check_absolute_path(path: String) -> Self {
+        let version = ANY_VERSION;
+        Self(Ok(MultiOp::Check { path, version }))
+    }
+}
 
 impl From<Create> for TxnOp {
     fn from(create: Create) -> Self {
@@ -257,9 +271,9 @@ impl Txn {
         if let Some(first_error) = self.first_error {
             return Pending::failed(first_error);
         }
-        let targets: Vec<_> = self.ops.iter().map(OpTarget::of).collect();
+        let request = Arc::new(Request::Multi(self.ops));
         let handle = self.handle.clone();
-        let reply = OutgoingRequest::new(Request::Multi(self.ops), self.timeout).send(
+        let reply = OutgoingRequest::new(Arc::clone(&request), self.timeout).send(
             self.handle,
             on_overload,
             |_, response| match response {
@@ -269,7 +283,7 @@ impl Txn {
         );
         let released = self.released;
         reply.and_then(move |results| {
-            let results = to_results(&handle, &targets, results)?;
+            let results = to_results(&handle, multi_ops(&request), results)?;
             released.iter().for_each(NodeDeletedFlag::set);
             Ok(results)
         })
@@ -278,6 +292,26 @@ impl Txn {
 
 #[doc(hidden)]
 impl Txn {
+    /// Undoes [`prepend_ops`](Self::prepend_ops) of valid operations.
+    pub fn without_first_ops(mut self, count: usize) -> Self {
+        self.ops.drain(..count);
+        self
+    }
+
+    /// Like [`commit_once`](Self::commit_once), for a caller that may commit the writes again.
+    ///
+    /// # Errors
+    /// As [`commit_once`](Self::commit_once).
+    pub async fn commit_once_by_ref(&self) -> Result<Vec<TxnResult>> {
+        match self.apply_once().await? {
+            AppliedTxn::WithReply { results, .. } => Ok(results),
+            AppliedTxn::WithoutReply { key } => {
+                let zxid = key.ok().map(|key| key.stat.mzxid);
+                Ok(read_lost_results(self, zxid).await)
+            }
+        }
+    }
+
     /// Deletes an owned znode. If the transaction is applied, dropping or releasing the
     /// [`OwnedNode`] has no further effect. If it fails, the node remains owned.
     pub fn release(mut self, node: &OwnedNode) -> Self {
@@ -310,7 +344,9 @@ impl Txn {
     pub fn prepend_ops(mut self, ops: impl IntoIterator<Item = TxnOp>) -> Self {
         let later_ops = std::mem::take(&mut self.ops);
         let later_error = self.first_error.take();
-        let mut txn = ops.into_iter().fold(self, Self::op);
+        let ops = ops.into_iter();
+        self.ops.reserve(ops.size_hint().0 + later_ops.len());
+        let mut txn = ops.fold(self, Self::op);
         if let Some(error) = later_error {
             let index = txn.ops.len() + error.txn_index().unwrap_or(0);
             txn.first_error.get_or_insert(error.with_txn_index(index));
@@ -376,23 +412,8 @@ pub(crate) fn mismatched_results_error() -> Error {
     Error::new(OpCode::MULTI, None, kind, Outcome::Unknown)
 }
 
-/// The parts of an operation that its result needs.
-struct OpTarget {
-    path: String,
-    is_sequential: bool,
-}
-
-impl OpTarget {
-    fn of(op: &MultiOp) -> Self {
-        let mode = match op {
-            MultiOp::Create(create) => create.mode(),
-            _ => None,
-        };
-        Self {
-            path: op.path().to_owned(),
-            is_sequential: mode.is_some_and(CreateMode::is_sequential),
-        }
-    }
+fn is_sequential_create(op: &MultiOp) -> bool {
+    matches!(op, MultiOp::Create(create) if create.mode().is_some_and(CreateMode::is_sequential))
 }
 
 /// After its last number, a directory gives each sequential znode the same name.
@@ -404,31 +425,31 @@ const LAST_NUMBER_HINT: &str = "the directory has probably used all its 2^31 seq
 /// operation, and "runtime inconsistency" after it.
 fn to_results(
     handle: &Handle,
-    targets: &[OpTarget],
+    ops: &[MultiOp],
     results: Vec<MultiResult>,
 ) -> Result<Vec<TxnResult>> {
     for (index, result) in results.iter().enumerate() {
         if let MultiResult::Error(code) = *result
             && !matches!(code, ErrorCode::OK | ErrorCode::RUNTIME_INCONSISTENCY)
         {
-            let target = targets.get(index);
-            let path = target.map(|target| target.path.clone());
+            let op = ops.get(index);
+            let path = op.map(|op| op.path().to_owned());
             let mut error = Error::not_applied(OpCode::MULTI, path, ErrorKind::from_code(code));
-            if code == ErrorCode::NODE_EXISTS && target.is_some_and(|target| target.is_sequential) {
+            if code == ErrorCode::NODE_EXISTS && op.is_some_and(is_sequential_create) {
                 error = error.with_hint(LAST_NUMBER_HINT);
             }
             let error = error.map_path(|path| handle.strip_chroot(path));
             return Err(error.with_txn_index(index));
         }
     }
-    if results.len() != targets.len() {
+    if results.len() != ops.len() {
         return Err(mismatched_results_error());
     }
-    results
-        .into_iter()
-        .zip(targets.iter().map(|target| &target.path))
-        .map(|(result, path)| to_result(handle, path, result))
-        .collect()
+    let mut converted = Vec::with_capacity(ops.len());
+    for (op, result) in ops.iter().zip(results) {
+        converted.push(to_result(handle, op.path(), result)?);
+    }
+    Ok(converted)
 }
 
 fn to_result(handle: &Handle, requested_path: &str, result: MultiResult) -> Result<TxnResult> {
@@ -507,13 +528,9 @@ impl ReadTxn {
         if let Some(first_error) = self.first_error {
             return Pending::failed(first_error);
         }
-        let paths = self.ops.iter().map(|op| match op {
-            ReadOp::GetData { path, .. } => (OpCode::GET_DATA, path.clone()),
-            op => (OpCode::GET_CHILDREN, op.path().to_owned()),
-        });
-        let ops_and_paths = paths.collect::<Vec<_>>();
+        let request = Arc::new(Request::MultiRead(self.ops));
         let handle = self.handle.clone();
-        let reply = OutgoingRequest::new(Request::MultiRead(self.ops), self.timeout).send(
+        let reply = OutgoingRequest::new(Arc::clone(&request), self.timeout).send(
             self.handle,
             on_overload,
             |_, response| match response {
@@ -522,22 +539,18 @@ impl ReadTxn {
             },
         );
         reply.and_then(move |results| {
-            let results = results.into_iter().zip(ops_and_paths);
-            Ok(results
-                .map(|(result, (op, path))| to_read_result(&handle, op, path, result))
-                .collect())
+            let Request::MultiRead(ops) = &*request else {
+                unreachable!("the request is built above");
+            };
+            let convert = |(op, result)| to_read_result(&handle, op, result);
+            Ok(ops.iter().zip(results).map(convert).collect())
         })
     }
 }
 
 impl_operation!(ReadTxn => Vec<Result<ReadResult>>);
 
-fn to_read_result(
-    handle: &Handle,
-    op: OpCode,
-    path: String,
-    result: MultiResult,
-) -> Result<ReadResult> {
+fn to_read_result(handle: &Handle, op: &ReadOp, result: MultiResult) -> Result<ReadResult> {
     let code = match result {
         MultiResult::GetData(data, stat) => {
             let data = copy_if_small(data);
@@ -550,7 +563,11 @@ fn to_read_result(
         MultiResult::Error(code) => code,
         _ => ErrorCode::RUNTIME_INCONSISTENCY,
     };
-    let path = Some(handle.strip_chroot(path));
+    let path = Some(handle.strip_chroot(op.path().to_owned()));
+    let op = match op {
+        ReadOp::GetData { .. } => OpCode::GET_DATA,
+        _ => OpCode::GET_CHILDREN,
+    };
     Err(Error::not_applied(op, path, ErrorKind::from_code(code)))
 }
 

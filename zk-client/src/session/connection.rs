@@ -1,6 +1,7 @@
 //! A connection to a server. It numbers and sends requests, and assigns the replies to them.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -63,7 +64,7 @@ struct InFlightRequest<T> {
 #[derive(Debug)]
 pub(super) struct PendingRequest<T> {
     pub(super) origin: RequestOrigin<T>,
-    pub(super) request: Request,
+    pub(super) request: Arc<Request>,
     /// The generation of the session with which the request fails, if it is pinned.
     pub(super) pinned_generation: Option<u64>,
     /// The watcher whose watch the request sets.
@@ -103,7 +104,7 @@ impl<T> PendingRequest<T> {
     pub(super) fn internal(origin: RequestOrigin<T>, request: Request) -> Self {
         Self {
             origin,
-            request,
+            request: Arc::new(request),
             pinned_generation: None,
             watcher: None,
             deadline: None,
@@ -120,7 +121,7 @@ impl<T> PendingRequest<T> {
         self.deadline = None;
         Self {
             origin: std::mem::replace(&mut self.origin, RequestOrigin::User(None)),
-            request: self.request.clone(),
+            request: Arc::clone(&self.request),
             pinned_generation: self.pinned_generation,
             watcher: None,
             deadline: None,
@@ -568,7 +569,7 @@ impl<T> Session<T> {
         result: Result<Response, ErrorCode>,
     ) {
         let is_node_missing =
-            matches!(entry.request, Request::Exists { .. }) && result == Err(ErrorCode::NO_NODE);
+            matches!(*entry.request, Request::Exists { .. }) && result == Err(ErrorCode::NO_NODE);
         let result = if is_node_missing {
             Ok(Response::Empty)
         } else {

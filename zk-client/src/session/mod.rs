@@ -50,6 +50,7 @@ mod validity;
 mod watches;
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -120,7 +121,7 @@ pub(crate) struct SubmittedRequest<T> {
     /// Returned together with the result.
     pub(crate) token: T,
     /// The request, with absolute paths.
-    pub(crate) request: Request,
+    pub(crate) request: Arc<Request>,
     /// If set, the client sends the request only in the session with this generation.
     pub(crate) pinned_generation: Option<u64>,
     /// The timeout for the reply. A duration that exceeds the range of the clock means no limit.

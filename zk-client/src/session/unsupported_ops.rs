@@ -10,6 +10,8 @@
 
 use std::time::Duration;
 
+use std::sync::Arc;
+
 use zk_proto::{ErrorCode, MultiOp, OpCode, Request, Xid};
 
 use super::{ANY_VERSION, ConnectionPhase, Session};
@@ -53,7 +55,7 @@ impl<T> Session<T> {
 
     /// Replaces an extension with Apache's request if the server has no extensions. Returns an
     /// error if there is no such request.
-    pub(super) fn adapt_to_server(&self, request: &mut Request) -> Result<(), ErrorKind> {
+    pub(super) fn adapt_to_server(&self, request: &mut Arc<Request>) -> Result<(), ErrorKind> {
         let has_extensions = match &self.phase {
             ConnectionPhase::Established(connection) => connection.has_extensions,
             _ => false,
@@ -62,7 +64,7 @@ impl<T> Session<T> {
             return Ok(());
         }
         let path = request.path().unwrap_or_default().to_owned();
-        *request = match request {
+        let replacement = match **request {
             Request::QuorumSync { .. } => Request::Multi(vec![MultiOp::Check {
                 path,
                 version: ANY_VERSION,
@@ -70,6 +72,7 @@ impl<T> Session<T> {
             Request::Page(_) => Request::GetChildren2 { path, watch: false },
             _ => return Err(ErrorKind::Unimplemented),
         };
+        *request = Arc::new(replacement);
         Ok(())
     }
 }

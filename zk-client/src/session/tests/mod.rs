@@ -233,7 +233,7 @@ impl SessionHarness {
     ) {
         let mut submission = SubmittedRequest {
             token,
-            request,
+            request: request.into(),
             pinned_generation: None,
             timeout: None,
             watcher: None,
