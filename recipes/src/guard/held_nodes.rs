@@ -1,30 +1,23 @@
-//! The znodes by which a client holds a lock or something similar. One task watches each znode.
+//! The znodes by which a client holds a lock or something similar.
 //!
-//! The task ends the term when another client deletes the znode, or when the connection is lost and
-//! the policy is `OnSuspend`. A release ends the term before it deletes the znode. So the holder's
-//! work stops before another client can get the lock.
+//! A release ends the term before it deletes the znode. So the holder's work stops before another
+//! client can get the lock.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::{FutureExt, join, try_join_all};
-use tokio_util::task::AbortOnDropHandle;
-use tracing::{Instrument, debug_span};
-use zk_client::{Lease, OwnedNode, SessionRef, Txn, WatchEvent};
+use tracing::debug_span;
+use zk_client::{Lease, OwnedNode, SessionRef, Txn};
 
 use crate::error::{LossReason, Result};
 use crate::fencing_token::FencingToken;
 use crate::guard::lock_metrics::HoldTimer;
+use crate::guard::loss_watcher::LossWatcher;
 use crate::guard::node_term::{EndTermOnDrop, NodeTerm};
 use crate::guard::term::{LossPolicy, Term};
 use crate::guard::watchdog::has_fired;
 use crate::layout::Contender;
 use crate::resource::Resource;
-use crate::support::attempts::{RetryExt, wait_for_disconnect, wait_for_event};
-
-/// How long the client waits before it watches a holder's znode. Most locks are released earlier,
-/// and the client then saves two requests and a timer.
-const WATCH_DELAY: Duration = Duration::from_millis(50);
 
 /// One or more znodes by which a client holds a lock or something similar. Dropping this value
 /// deletes the znodes in the background.
@@ -43,7 +36,7 @@ pub(crate) struct HeldNodes {
 #[derive(Debug)]
 struct HeldNode {
     term_guard: EndTermOnDrop,
-    _loss_watcher: AbortOnDropHandle<()>,
+    _loss_watcher: Arc<LossWatcher>,
     /// Keeps the validity of the session renewed.
     lease: Lease,
     node: OwnedNode,
@@ -81,16 +74,8 @@ impl HeldNodes {
             target: "zk_recipes", "term", zk.path = node.path(), zk.token = %token,
         );
         let node_term = node_term.with_node_key(node.recipe_key());
-        let node_term = Arc::new(node_term.with_span(span.clone()));
-
-        // A runtime that shuts down drops the task. A term must not continue without it.
-        let watched = EndTermOnDrop {
-            node_term: Arc::clone(&node_term),
-            reason: LossReason::Stopped,
-        };
-        let runtime = node.session().session_runtime();
-        let watch = end_term_on_loss(watched, session.clone());
-        let loss_watcher = runtime.spawn(watch.instrument(span));
+        let node_term = Arc::new(node_term.with_span(span));
+        let loss_watcher = LossWatcher::new(&node_term, &session);
 
         Self {
             term: Term::begin(Arc::clone(&node_term)),
@@ -100,7 +85,7 @@ impl HeldNodes {
                     node_term,
                     reason: LossReason::Released,
                 },
-                _loss_watcher: AbortOnDropHandle::new(loss_watcher),
+                _loss_watcher: loss_watcher,
                 lease,
                 node,
             }],
@@ -232,43 +217,4 @@ pub(crate) fn delete_owned_node(node: OwnedNode) -> impl Future<Output = Result<
         Err(_) if session.end().is_some() => Ok(()),
         released => Ok(released?),
     })
-}
-
-/// The task that watches one znode.
-async fn end_term_on_loss(watched: EndTermOnDrop, session: SessionRef) {
-    let node_term = &watched.node_term;
-    let deletion = async {
-        tokio::time::sleep(WATCH_DELAY).await;
-        node_term.ensure_timer();
-        // This is a large future, which a short term does not need.
-        Box::pin(wait_for_node_deletion(&session, node_term)).await
-    };
-    let needs_connection = node_term.policy() == LossPolicy::OnSuspend;
-    let reason = tokio::select! {
-        biased;
-        end = session.ended() => LossReason::SessionEnded(end),
-        () = wait_for_disconnect(&session), if needs_connection => LossReason::Suspended,
-        reason = deletion => reason,
-    };
-    node_term.end(reason);
-}
-
-/// Waits until the holder's znode is gone.
-async fn wait_for_node_deletion(session: &SessionRef, node_term: &NodeTerm) -> LossReason {
-    let zk = session.until_answered();
-    loop {
-        match zk.exists(&node_term.path).watched().await {
-            Ok((Some(stat), watch)) if stat.ephemeral_owner == session.id().0 => {
-                node_term.on_version(stat.version);
-                if let Some(Ok(WatchEvent::Deleted { .. })) = wait_for_event(watch).await {
-                    return LossReason::Removed;
-                }
-            }
-            Ok(_) => return LossReason::Removed,
-            Err(error) => match session.end() {
-                Some(end) => return LossReason::SessionEnded(end),
-                None => return LossReason::WatchFailed(error),
-            },
-        }
-    }
 }

@@ -1,6 +1,8 @@
 //! Metrics through the crate `metrics`. They exist only with the feature `metrics`. Without it,
 //! these functions do nothing.
 
+use futures::TryFutureExt;
+
 use crate::error::Result;
 use crate::guard::held_nodes::HeldNodes;
 
@@ -84,12 +86,14 @@ use recorder::WaitTimer;
 pub(crate) use recorder::{HoldTimer, add_to_gauge, count_loss};
 
 /// Measures how long a client waits for a lock, and then how long it holds the lock.
-pub(crate) async fn record_lock_times(
+pub(crate) fn record_lock_times(
     recipe: &'static str,
     wait: impl Future<Output = Result<HeldNodes>>,
-) -> Result<HeldNodes> {
+) -> impl Future<Output = Result<HeldNodes>> {
     let waiting = WaitTimer::start();
-    let held_nodes = wait.await?;
-    waiting.record_elapsed(recipe);
-    Ok(held_nodes.start_hold_timer(recipe))
+    // An `async fn` would contain two copies of the large future.
+    wait.map_ok(move |held_nodes| {
+        waiting.record_elapsed(recipe);
+        held_nodes.start_hold_timer(recipe)
+    })
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod held_nodes;
 pub(crate) mod lock_metrics;
+mod loss_watcher;
 pub(crate) mod node_term;
 pub(crate) mod term;
 mod watchdog;

@@ -42,7 +42,9 @@ pub(crate) struct NodeTerm {
     policy: LossPolicy,
     /// Lets the watchdog delete the znode. `None` if the znode outlasts its holder.
     pub(super) node_key: Option<RecipeNodeKey>,
-    fence: Mutex<FenceCondition>,
+    /// The root of the recipe's client, without a slash at its end.
+    chroot: String,
+    fence: Mutex<FenceState>,
     /// The end of the term, if it does not depend on the session.
     fixed_deadline: Option<Mutex<FixedDeadline>>,
     pub(super) watchdog: TermWatchdog,
@@ -71,6 +73,15 @@ pub(super) struct FenceCondition {
     pub(super) op: TxnOp,
     /// The version of a lease's record that the operation checks.
     version: i32,
+}
+
+/// The source of the next [`FenceCondition`].
+#[derive(Debug, Default)]
+struct FenceState {
+    /// `None` if the name of the znode is unique. A check for existence is then enough, although
+    /// the data may have been replaced.
+    op: Option<Box<TxnOp>>,
+    version: i32,
     /// The newest version of the znode that the client has seen during the term.
     seen_version: i32,
 }
@@ -97,15 +108,9 @@ impl NodeTerm {
             info!(path, %token, "won the leadership");
             lock_metrics::add_to_gauge(LEADER_GAUGE, parent_of(&path), 1.0);
         }
-        let fence = FenceCondition {
-            // The name of the znode is unique, so a check for existence is enough. The data may
-            // have been replaced.
-            op: session.check(&path).into(),
-            version: 0,
-            seen_version: 0,
-        };
         Self {
-            fence: Mutex::new(fence),
+            chroot: session.root().trim_end_matches('/').to_owned(),
+            fence: Mutex::default(),
             resource,
             path,
             token,
@@ -146,8 +151,8 @@ impl NodeTerm {
     /// Lets the fence check this version of a lease's record.
     pub(crate) fn move_fence(&self, version: i32) {
         if let Some(session) = self.session() {
-            *lock(&self.fence) = FenceCondition {
-                op: session.check(&self.path).version(version).into(),
+            *lock(&self.fence) = FenceState {
+                op: Some(Box::new(session.check(&self.path).version(version).into())),
                 version,
                 seen_version: version,
             };
@@ -169,7 +174,13 @@ impl NodeTerm {
     }
 
     pub(super) fn fence(&self) -> FenceCondition {
-        lock(&self.fence).clone()
+        let fence = lock(&self.fence);
+        let op = match &fence.op {
+            Some(op) => TxnOp::clone(op),
+            None => TxnOp::check_absolute_path([&*self.chroot, &self.path].concat()),
+        };
+        let version = fence.version;
+        FenceCondition { op, version }
     }
 
     /// Returns why a server has refused this fence. Returns `None` if a renewal has replaced it, so
@@ -219,7 +230,7 @@ impl NodeTerm {
     /// Replaces the fence. This is for a znode that outlasts its holder, so that its existence does
     /// not prove who holds it.
     pub(crate) fn with_fence(self, fence: TxnOp) -> Self {
-        lock(&self.fence).op = fence;
+        lock(&self.fence).op = Some(Box::new(fence));
         self
     }
 

@@ -368,7 +368,7 @@ impl JobStore {
         &self,
         zk: &Handle,
         changes: Vec<JobChange>,
-        expected: &[ExpectedNode],
+        expected: &[ExpectedNode<'_>],
         refusals: &mut BTreeMap<String, zk_client::Error>,
     ) -> Result<BTreeSet<String>> {
         let mut changed = BTreeSet::new();
@@ -405,7 +405,7 @@ impl JobStore {
         &self,
         zk: &Handle,
         changes: &[JobChange],
-        expected: &[ExpectedNode],
+        expected: &[ExpectedNode<'_>],
     ) -> Result<bool> {
         let deletes = changes.iter().map(|change| change.delete.clone());
         let creates = changes.iter().filter_map(|change| change.create.clone());
@@ -418,7 +418,7 @@ impl JobStore {
                     .map(|()| true)
                     .map_err(Error::from),
                 _ => {
-                    let end = commit_if_present(zk, &txn, expected).await;
+                    let end = commit_if_present(zk, txn.clone(), expected).await;
                     end.map(|end| matches!(end, CommitEnd::Applied(_)))
                 }
             };

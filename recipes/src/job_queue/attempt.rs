@@ -5,18 +5,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::FutureExt;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
-use tracing::debug;
-use zk_client::Stat;
+use tracing::{Span, debug};
 
 use super::claimed_job::ClaimedJob;
 use super::claimer::Permit;
-use super::finisher::JobFinisher;
+use super::recorder::DoneJob;
 use super::slowdown::LastSuccess;
 use super::store::JobStore;
 use crate::error::Result;
 use crate::handler::metrics::record_attempt;
-use crate::handler::{AttemptEnd, HandlerResult, HandlerTask, RetryAdvice, Shutdown};
+use crate::handler::{AttemptEnd, HandlerResult, HandlerTask, JobError, RetryAdvice, Shutdown};
 use crate::support::clock::now;
 
 pub(super) const NOT_RECORDED: &str =
@@ -26,35 +26,53 @@ pub(super) const NOT_RECORDED: &str =
 pub(super) struct AttemptContext {
     pub(super) store: Arc<JobStore>,
     pub(super) shutdown: Shutdown,
-    last_success: Arc<LastSuccess>,
-    finisher: JobFinisher,
+    pub(super) last_success: Arc<LastSuccess>,
+    /// The channel needs no limit, because each job in it has a slot.
+    pub(super) to_recorder: mpsc::UnboundedSender<DoneJob>,
+}
+
+/// A job whose handler was called.
+pub(super) struct RunningJob {
+    pub(super) job: Arc<ClaimedJob>,
+    pub(super) claim_permit: Permit,
+    pub(super) slot: Permit,
+    pub(super) started_at: Instant,
 }
 
 impl AttemptContext {
-    pub(super) fn new(store: &Arc<JobStore>, shutdown: &Shutdown, done: &Stat) -> Self {
-        let last_success = Arc::new(LastSuccess::new(done));
-        Self {
-            store: Arc::clone(store),
-            shutdown: shutdown.clone(),
-            finisher: JobFinisher::start(store, &last_success),
-            last_success,
-        }
-    }
-
     /// Only a success frees the claim permit early. After a failure, the worker may have to slow
     /// down.
-    pub(super) async fn supervise(
-        self: Arc<Self>,
-        job: Arc<ClaimedJob>,
-        task: HandlerTask,
-        claim_permit: Permit,
-        started_at: Instant,
-    ) {
+    pub(super) async fn supervise(self: Arc<Self>, running: RunningJob, task: HandlerTask) {
+        let RunningJob {
+            job,
+            claim_permit: _claim_permit,
+            slot,
+            started_at,
+        } = running;
         let end = task.wait_for_end(&self.shutdown).await;
         let duration = now() - started_at;
 
-        let mut claim_permit = Some(claim_permit);
-        let recorded = self.record_end(&job, end, &mut claim_permit).await;
+        // The moves are large futures, which a success does not need.
+        let recorded = match end {
+            AttemptEnd::Done => {
+                let span = Span::current();
+                let done = DoneJob {
+                    job,
+                    slot,
+                    started_at,
+                    duration,
+                    span,
+                };
+                // The recorder ends early only together with its worker.
+                return drop(self.to_recorder.send(done));
+            }
+            AttemptEnd::Failed(error) => self.record_failure(&job, &error).boxed().await,
+            AttemptEnd::Interrupted => {
+                let postponed = job.postpone(Duration::ZERO).boxed().await;
+                postponed.map(|()| HandlerResult::Interrupted)
+            }
+            AttemptEnd::Lost(lost) => Err(lost.into()),
+        };
         let result = recorded.unwrap_or_else(|error| {
             job.on_write_error(&error, NOT_RECORDED);
             HandlerResult::Lost
@@ -67,30 +85,12 @@ impl AttemptContext {
         }
     }
 
-    /// The moves are large futures, which a success does not need.
-    async fn record_end(
-        &self,
-        job: &Arc<ClaimedJob>,
-        end: AttemptEnd,
-        claim_permit: &mut Option<Permit>,
-    ) -> Result<HandlerResult> {
-        let (delay, result) = match end {
-            AttemptEnd::Done => {
-                let finished = self.finisher.finish(job);
-                *claim_permit = None;
-                return finished.await.map(|()| HandlerResult::Done);
-            }
-            AttemptEnd::Failed(error) => match error.advice {
-                RetryAdvice::Snooze(delay) => (delay, HandlerResult::Snoozed),
-                _ => {
-                    self.store.ready.has_failed_job.store(true, Relaxed);
-                    return job.fail(&error).boxed().await;
-                }
-            },
-            AttemptEnd::Interrupted => (Duration::ZERO, HandlerResult::Interrupted),
-            AttemptEnd::Lost(lost) => return Err(lost.into()),
-        };
-        job.postpone(delay).boxed().await.map(|()| result)
+    async fn record_failure(&self, job: &ClaimedJob, error: &JobError) -> Result<HandlerResult> {
+        if let RetryAdvice::Snooze(delay) = error.advice {
+            return job.postpone(delay).await.map(|()| HandlerResult::Snoozed);
+        }
+        self.store.ready.has_failed_job.store(true, Relaxed);
+        job.fail(error).await
     }
 
     async fn back_off_after_failure(&self) {

@@ -18,7 +18,7 @@ use rand::RngExt;
 use tracing::{error, warn};
 use zk_client::__private::StatCondition;
 use zk_client::ops::{Create, TxnOp};
-use zk_client::{CodecError, ErrorKind, Handle, Outcome, Stat, Txn, TxnResult};
+use zk_client::{CodecError, ErrorKind, Handle, Outcome, SessionId, Stat, Txn, TxnResult};
 use zk_proto::inheritance::AclRole;
 
 use super::JobId;
@@ -83,8 +83,12 @@ impl ClaimedJob {
         self.claimed.claim.term()
     }
 
-    pub(super) fn path(&self) -> String {
-        self.store.ready.item_path(&self.claimed.name)
+    pub(super) fn path(&self) -> &str {
+        &self.claimed.path
+    }
+
+    pub(super) fn session_id(&self) -> SessionId {
+        self.claimed.claim.session().id()
     }
 
     pub(super) const fn data(&self) -> &Bytes {
@@ -101,26 +105,12 @@ impl ClaimedJob {
             return Ok(());
         };
         let zk = first.session();
-        let writes = jobs
-            .iter()
-            .map(|job| zk.set(job.path(), job.data()).version(0));
-        let mut txn = writes.fold(item_txn(&zk), Txn::op);
-        for job in jobs.iter() {
-            // Apache's server checks no czxid, but the claim has ended with a deleted queue.
-            txn = txn.check(job.claimed.claim.first_node().path(), None);
-        }
-        let expected = Vec::from_iter(jobs.iter().map(|job| job.expect_job(&zk)));
-        let results = match commit_if_present(&zk, &txn, &expected).await {
-            Ok(CommitEnd::Applied(results)) => results,
+        let mut expected = Vec::new();
+        let txn = Self::add_begins(jobs, &zk, item_txn(&zk), &mut expected);
+        match commit_if_present(&zk, txn, &expected).await {
+            Ok(CommitEnd::Applied(results)) => Self::on_begun(jobs, &results),
             Ok(CommitEnd::Gone(index)) => return Err(BeginError::Gone(index)),
             Err(error) => return Err(BeginError::new(error, jobs.len())),
-        };
-        for (job, result) in jobs.iter_mut().zip(results) {
-            job.claimed.node.stat.version = 1;
-            if let TxnResult::Set(stat) = result {
-                let wait = from_unix_ms(stat.mtime).duration_since(from_unix_ms(stat.ctime));
-                record_wait(&job.store.path, wait.unwrap_or_default());
-            }
         }
         Ok(())
     }
@@ -133,9 +123,7 @@ impl ClaimedJob {
             return Ok(None);
         };
         let zk = first.session();
-        let path = first.store.path_of(JobDirectory::Done);
-        let count = zk.set(&path, "").into();
-        let done = ExpectedNode::with_condition(&zk, path, StatCondition::EmptyPersistent);
+        let (count, done) = first.prepare_count(&zk);
         if let Some(mut results) = Self::remove_all_with(jobs, Some(count), Some(done)).await? {
             return Ok(match results.pop() {
                 Some(TxnResult::Set(stat)) => Some(stat),
@@ -146,6 +134,26 @@ impl ClaimedJob {
         first.store.create_directories(&zk).await?;
         Self::remove_all_with(jobs, None, None).await?;
         Ok(None)
+    }
+
+    /// Does the work of [`begin_all`](Self::begin_all) and [`finish_all`](Self::finish_all) in one
+    /// transaction. All jobs must have the same session. The last result is that of `done`.
+    pub(super) async fn finish_and_begin_all(
+        finished: &[&Self],
+        next: &mut [&mut Self],
+    ) -> Result<CommitEnd> {
+        let first = finished.first().expect("a finished job frees each slot");
+        let zk = first.session();
+        let (count, done) = first.prepare_count(&zk);
+        let mut expected = vec![done];
+        let txn = Self::add_begins(next, &zk, item_txn(&zk), &mut expected);
+        let txn = Self::add_removals(finished, &zk, txn, &mut expected);
+        let txn = repeat_n(count, finished.len()).fold(txn, Txn::op);
+        let end = commit_if_present(&zk, txn, &expected).await?;
+        if let CommitEnd::Applied(results) = &end {
+            Self::on_begun(next, results);
+        }
+        Ok(end)
     }
 
     /// Lets the job run again after `delay`, without counting a failed attempt.
@@ -267,7 +275,7 @@ impl ClaimedJob {
 
     /// Deletes the job and its claim, and applies `op` in the same transaction.
     async fn remove_with(&self, successor: Create) -> Result<()> {
-        let successor = successor.acl_like(&self.path(), AclRole::Move);
+        let successor = successor.acl_like(self.path(), AclRole::Move);
         Self::remove_all_with(&[self], Some(successor.into()), None)
             .await
             .map(drop)
@@ -280,40 +288,21 @@ impl ClaimedJob {
     async fn remove_all_with(
         jobs: &[&Self],
         op: Option<TxnOp>,
-        target: Option<ExpectedNode>,
+        target: Option<ExpectedNode<'_>>,
     ) -> Result<Option<Vec<TxnResult>>> {
         let Some(first) = jobs.first() else {
             return Ok(Some(Vec::new()));
         };
         let zk = first.session();
-        let mut txn = item_txn(&zk);
         let mut expected = Vec::new();
-        for job in jobs {
-            let ClaimedNode { node, claim, .. } = &job.claimed;
-            // The term ends first, so that the deletion of the claim does not count as a loss.
-            job.term().end(LossReason::Released);
-            // In the other order, idle workers would see the job without a claim for a moment.
-            txn = txn.op(zk.delete(job.path()).version(node.stat.version));
-            txn = claim.add_release_to_txn(txn);
-            // A claim is named after its job, so the znode at this path may by now be another
-            // worker's claim. The czxid tells them apart.
-            let own = claim.first_node();
-            expected.push(ExpectedNode::new(
-                &zk,
-                own.path().to_owned(),
-                own.stat().czxid,
-            ));
-            if !job.has_begun() {
-                expected.push(job.expect_job(&zk));
-            }
-        }
+        let txn = Self::add_removals(jobs, &zk, item_txn(&zk), &mut expected);
         let target_index = expected.len();
         expected.extend(target);
         let op_index = txn.len();
         let txn = repeat_n(op, jobs.len()).flatten().fold(txn, Txn::op);
 
         loop {
-            match commit_if_present(&zk, &txn, &expected).await {
+            match commit_if_present(&zk, txn.clone(), &expected).await {
                 Ok(CommitEnd::Applied(results)) => return Ok(Some(results)),
                 Ok(CommitEnd::Gone(index)) if index == target_index => return Ok(None),
                 Ok(CommitEnd::Gone(_)) => break,
@@ -329,7 +318,69 @@ impl ClaimedJob {
         Err(first.term().rejected_write_loss().into())
     }
 
-    fn expect_job(&self, zk: &Handle) -> ExpectedNode {
+    /// Adds a write for each job, and then a check for each.
+    fn add_begins<'a>(
+        jobs: &'a [&mut Self],
+        zk: &Handle,
+        mut txn: Txn,
+        expected: &mut Vec<ExpectedNode<'a>>,
+    ) -> Txn {
+        for job in jobs {
+            txn = txn.op(zk.set(job.path(), job.data()).version(0));
+            expected.push(job.expect_job(zk));
+        }
+        for job in jobs {
+            // Apache's server checks no czxid, but the claim has ended with a deleted queue.
+            txn = txn.check(job.claimed.claim.first_node().path(), None);
+        }
+        txn
+    }
+
+    /// `results` begins with those of [`add_begins`](Self::add_begins).
+    fn on_begun(jobs: &mut [&mut Self], results: &[TxnResult]) {
+        for (job, result) in jobs.iter_mut().zip(results) {
+            job.claimed.node.stat.version = 1;
+            if let TxnResult::Set(stat) = result {
+                let wait = from_unix_ms(stat.mtime).duration_since(from_unix_ms(stat.ctime));
+                record_wait(&job.store.path, wait.unwrap_or_default());
+            }
+        }
+    }
+
+    /// Ends the terms, and adds the deletions of the jobs and their claims.
+    fn add_removals<'a>(
+        jobs: &[&'a Self],
+        zk: &Handle,
+        mut txn: Txn,
+        expected: &mut Vec<ExpectedNode<'a>>,
+    ) -> Txn {
+        for job in jobs {
+            let ClaimedNode { node, claim, .. } = &job.claimed;
+            // The term ends first, so that the deletion of the claim does not count as a loss.
+            job.term().end(LossReason::Released);
+            // In the other order, idle workers would see the job without a claim for a moment.
+            txn = txn.op(zk.delete(job.path()).version(node.stat.version));
+            txn = claim.add_release_to_txn(txn);
+            // A claim is named after its job, so the znode at this path may by now be another
+            // worker's claim. The czxid tells them apart.
+            let own = claim.first_node();
+            expected.push(ExpectedNode::new(zk, own.path(), own.stat().czxid));
+            if !job.has_begun() {
+                expected.push(job.expect_job(zk));
+            }
+        }
+        txn
+    }
+
+    /// The write that counts one finished job, and the znode for which it is meant.
+    fn prepare_count(&self, zk: &Handle) -> (TxnOp, ExpectedNode<'static>) {
+        let path = self.store.path_of(JobDirectory::Done);
+        let count = zk.set(&path, "").into();
+        let done = ExpectedNode::with_condition(zk, path, StatCondition::EmptyPersistent);
+        (count, done)
+    }
+
+    fn expect_job(&self, zk: &Handle) -> ExpectedNode<'_> {
         ExpectedNode::new(zk, self.path(), self.claimed.node.stat.czxid)
     }
 
@@ -362,7 +413,7 @@ pub(super) fn skip_foreign_node(
     claimed: &ClaimedNode,
     cause: Option<CodecError>,
 ) {
-    let path = store.ready.item_path(&claimed.name);
+    let path = &claimed.path;
     warn!(path, error = cause.map(tracing::field::display), "{NO_JOB}");
     skip_node(store, claimed, UNDECODABLE_AGE_MAX);
 }

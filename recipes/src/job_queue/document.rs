@@ -89,8 +89,9 @@ impl<'a> JobDocument<'a> {
         let text_of = |name| fields.get(name).map_or("null", |value| value.get());
         let attempts: Option<u32> = serde_json::from_str(text_of("attempts")).map_err(invalid)?;
         // An id or an error in another format must not keep the job from running.
-        let last_error = serde_json::from_str(text_of("last_error")).ok();
-        let id_in = |name| serde_json::from_str(text_of(name)).ok();
+        let last_error = fields.get("last_error");
+        let last_error = last_error.and_then(|error| serde_json::from_str(error.get()).ok());
+        let id_in = |name| serde_json::from_str(fields.get(name)?.get()).ok();
         Ok(Self {
             id: id_in("zk_job_id").or_else(|| id_in("id")),
             has_id_field: text_of("id") != "null",

@@ -12,11 +12,11 @@
 pub(crate) mod actions;
 pub(crate) mod actions_by_id;
 mod attempt;
+mod claim_ahead;
 mod claimed_job;
 mod claimer;
 mod dead_letter_limit;
 pub(crate) mod document;
-mod finisher;
 mod id;
 pub(crate) mod inspection;
 mod job;
@@ -24,10 +24,12 @@ mod mover;
 mod options;
 mod pause;
 pub(crate) mod record;
+mod recorder;
 mod renewal;
 mod search;
 mod slowdown;
 mod store;
+mod waiting_jobs;
 mod worker;
 
 pub use document::{JobFailure, JobMeta};
@@ -136,6 +138,9 @@ use worker::SpanHook;
 ///   which is 512 KiB by default.
 /// - A worker claims, reads, begins and finishes its jobs in batches. It claims the next jobs while
 ///   it records the last ones, so these count as running for one more round trip.
+/// - With `zk-server` and a backlog of jobs that take less than 40 ms, a worker also claims up to
+///   twice its `concurrency` ahead. These jobs count as running. They go back after 100 ms without
+///   a slot, and at a pause or a shutdown. That costs no attempt, and neither does a crash.
 /// - An idle worker receives about 350 bytes for each job. If there are other idle workers, it
 ///   claims the job after a random delay of up to 50 ms. With `zk-server`, a worker neither lists
 ///   nor watches a backlog, unless it skips a job that it cannot decode or write.

@@ -1,7 +1,6 @@
 //! The options of a job queue, and the backoff that follows from them.
 
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
@@ -62,9 +61,9 @@ impl JobQueueOptions {
             .map_or(Ok(()), |timeout| check_duration("timeout", timeout))
     }
 
-    /// One permit for each job that a worker runs at a time.
-    pub(super) fn new_permits(&self) -> Arc<Semaphore> {
-        Arc::new(Semaphore::new(self.concurrency.min(Semaphore::MAX_PERMITS)))
+    /// The `concurrency`, with room for further permits in a semaphore.
+    pub(super) fn slot_count(&self) -> usize {
+        self.concurrency.min(Semaphore::MAX_PERMITS / 2)
     }
 
     /// The possible delays after this many failed attempts, from 1. This is "equal jitter" in

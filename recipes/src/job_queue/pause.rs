@@ -50,8 +50,8 @@ impl JobStore {
         }
         let (zk, path) = (&zk, &*path);
         let txn = zk.txn().op(zk.delete(path).version(stat.version));
-        let expected = [ExpectedNode::new(zk, path.to_owned(), stat.czxid)];
-        match commit_if_present(zk, &txn, &expected).await {
+        let expected = [ExpectedNode::new(zk, path, stat.czxid)];
+        match commit_if_present(zk, txn, &expected).await {
             // A second delete could end a later pause.
             Err(error) if error.outcome() == Outcome::Unknown => {
                 match read_presence(zk, path).await {

@@ -129,13 +129,13 @@ impl JobStore {
         jobs: Vec<J>,
         bytes_of: fn(&J) -> usize,
     ) -> Vec<Vec<J>> {
-        // The names, the encoding and a usual ACL of two operations.
-        const OVERHEAD_BYTES: usize = 512;
-        let overhead_bytes = OVERHEAD_BYTES + 3 * (self.zk.root().len() + self.path.len());
+        if !jobs.is_empty() && self.fit_into_one_batch(jobs.iter().map(bytes_of)) {
+            return vec![jobs];
+        }
         let mut batches: Vec<Vec<J>> = Vec::new();
         let mut batch_bytes = 0;
         for job in jobs {
-            let bytes = bytes_of(&job) + overhead_bytes;
+            let bytes = bytes_of(&job) + self.job_overhead_bytes();
             batch_bytes += bytes;
             match batches.last_mut() {
                 Some(batch) if batch_bytes <= self.job_bytes_max() => batch.push(job),
@@ -146,6 +146,18 @@ impl JobStore {
             }
         }
         batches
+    }
+
+    /// Whether one transaction has room for jobs with these sizes.
+    pub(super) fn fit_into_one_batch(&self, sizes: impl Iterator<Item = usize>) -> bool {
+        let overhead_bytes = self.job_overhead_bytes();
+        sizes.map(|bytes| bytes + overhead_bytes).sum::<usize>() <= self.job_bytes_max()
+    }
+
+    fn job_overhead_bytes(&self) -> usize {
+        // The names, the encoding and a usual ACL of two operations.
+        const OVERHEAD_BYTES: usize = 512;
+        OVERHEAD_BYTES + 3 * (self.zk.root().len() + self.path.len())
     }
 }
 

@@ -1,40 +1,45 @@
 //! Runs a handler for the jobs of a queue.
 //!
 //! ```text
-//!  claim a batch ─► record its begin ─► run the handlers ─► record their results
-//!        ▲──────────────── a handler has returned Ok ──┘
+//!  claim ─► wait for slots ─► record the begin ─► run the handlers ─► record the results
 //! ```
 //!
-//! These steps run at the same time, each for the jobs that are waiting for it. So the next claim
-//! travels beside the finishes of the last batch. It is not in their transaction, because a full
-//! quota refuses claims.
+//! These steps run at the same time, each for the jobs that are waiting for it. The next claim
+//! starts when a handler has returned `Ok`. It is not in the transaction of the last finishes,
+//! because a full quota refuses claims.
 //!
 //! Two limits follow from the option `concurrency`. A job has a *claim permit* from its claim until
 //! its handler has succeeded, and a *slot* from its begin until its result is recorded. So a crash
-//! costs at most that many jobs an attempt.
+//! costs at most that many jobs an attempt. Only a worker that [claims ahead](super::claim_ahead)
+//! has more claim permits.
 //!
 //! A task waits for the handlers' tasks, and records their results. It runs on the session's
 //! runtime, not on the application's, so a handler that blocks its thread still gets its timeout.
 
+use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join_all, try_join, try_join4};
+use futures::future::{BoxFuture, try_join, try_join4};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use serde::de::DeserializeOwned;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tracing::{Instrument, Span, debug, error_span, warn};
+use tracing::{Instrument, Span, error_span, warn};
 use zk_client::__private::StatCondition;
 use zk_client::{CodecError, ErrorKind, Handle, Stat};
 
-use super::attempt::{AttemptContext, NOT_RECORDED};
-use super::claimed_job::{BeginError, ClaimedJob, skip_foreign_node};
+use super::attempt::{AttemptContext, NOT_RECORDED, RunningJob};
+use super::claim_ahead::ClaimAhead;
+use super::claimed_job::{ClaimedJob, skip_foreign_node};
 use super::claimer::{JobClaimer, Permit, PermittedNode};
 use super::document::JobDocument;
 use super::pause::PauseWatch;
+use super::recorder::JobRecorder;
+use super::slowdown::LastSuccess;
 use super::store::{JobStore, explain_full_quota};
+use super::waiting_jobs::{BegunJob, WaitingJob, WaitingJobs};
 use super::{Job, JobMeta, dead_letter_limit, mover, renewal};
 use crate::error::Result;
 use crate::handler::metrics::record_attempt;
@@ -43,8 +48,6 @@ use crate::layout::{JobDirectory, is_item_kind};
 use crate::support::attempts::{Attempt, RetryExt, TaskBackoff, repeat};
 use crate::support::clock::now;
 use crate::support::task::on_task_failure;
-
-const NOT_BEGUN: &str = "cannot begin the job; retrying after a backoff";
 
 /// See [`JobQueue::with_span_hook`](crate::JobQueue::with_span_hook).
 pub(super) type SpanHook = Arc<dyn Fn(&Span, &JobMeta) + Send + Sync>;
@@ -93,17 +96,19 @@ where
         return Ok(());
     };
     let (done, pause) = prepared?;
+    let recorder = JobRecorder {
+        store: Arc::clone(store),
+        waiting: Arc::default(),
+        claim_ahead: Arc::new(ClaimAhead::new(store.options.concurrency)),
+        last_success: Arc::new(LastSuccess::new(&done)),
+    };
     // The claim permits limit this channel.
     let (sender, batches) = mpsc::unbounded_channel();
     // Only the application's runtime claims. If it is blocked, other workers must get the jobs.
-    let claims = JobClaimer::new(store, pause).claim_jobs(sender).boxed();
+    let claimer = JobClaimer::new(store, &recorder.claim_ahead, &recorder.waiting);
+    let claims = claimer.claim_jobs(pause, sender).boxed();
     let claims = shutdown.token.run_until_cancelled(claims);
-    let worker = Worker {
-        context: Arc::new(AttemptContext::new(store, shutdown, &done)),
-        span_hook,
-        slots: store.options.new_permits(),
-        tasks: JoinSet::new(),
-    };
+    let worker = Worker::start(recorder, shutdown, span_hook);
     let work = worker.run_batches(batches, handler);
     try_join(claims.map(Option::transpose), work).await?;
     Ok(())
@@ -149,20 +154,38 @@ async fn try_write_done(store: &JobStore, zk: &Handle) -> Result<Attempt<Stat>> 
 struct Worker {
     context: Arc<AttemptContext>,
     span_hook: Option<SpanHook>,
-    slots: Arc<Semaphore>,
+    waiting: Arc<WaitingJobs>,
+    /// The recorder, and the tasks that send it the done jobs.
     tasks: JoinSet<()>,
 }
 
-/// A claimed job that can begin.
-struct RunnableJob<T> {
-    job: ClaimedJob,
+/// The input of a handler. It stays with the worker while its job waits for a slot.
+struct JobInput<T> {
     args: T,
     meta: JobMeta,
-    claim_permit: Permit,
 }
 
 impl Worker {
-    /// Runs the claimed jobs until the shutdown, and then waits for the running ones.
+    fn start(recorder: JobRecorder, shutdown: &Shutdown, span_hook: Option<SpanHook>) -> Self {
+        let (to_recorder, done_jobs) = mpsc::unbounded_channel();
+        let context = Arc::new(AttemptContext {
+            store: Arc::clone(&recorder.store),
+            shutdown: shutdown.clone(),
+            last_success: Arc::clone(&recorder.last_success),
+            to_recorder,
+        });
+        let waiting = Arc::clone(&recorder.waiting);
+        let mut tasks = JoinSet::new();
+        tasks.spawn_on(recorder.run(done_jobs), context.store.zk.session_runtime());
+        Self {
+            context,
+            span_hook,
+            waiting,
+            tasks,
+        }
+    }
+
+    /// Runs the claimed jobs until the channel is closed, and then waits for the running ones.
     async fn run_batches<T: DeserializeOwned, F>(
         mut self,
         mut batches: mpsc::UnboundedReceiver<Vec<PermittedNode>>,
@@ -171,58 +194,72 @@ impl Worker {
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        let context = Arc::clone(&self.context);
-        let shutdown = &context.shutdown.token;
-        while let Some(Some((claimed, mut slots))) = shutdown
-            .run_until_cancelled(self.receive_batch(&mut batches))
-            .await
-        {
-            let runnable = claimed.into_iter().filter_map(|node| self.decode_job(node));
-            let runnable = runnable.collect();
-            // A shutdown must not interrupt this write. Jobs that are marked as begun and then
-            // abandoned would count as crashed.
-            let attempts = FuturesUnordered::new();
-            for runnable in begin_jobs(&context.store, runnable).await {
-                if shutdown.is_cancelled() {
-                    self.spawn(runnable.claim_permit, give_back(runnable.job));
-                } else {
-                    let slot = slots.split(1).expect("each claimed job has a slot");
-                    let attempt = self.start_job(runnable, &mut handler);
-                    attempts.push(attempt.map(|()| drop(slot)));
+        // Each future ends when its job has begun, or has been released.
+        let mut begins = FuturesUnordered::new();
+        let mut is_claiming = true;
+        // A shutdown must wait for the begins on their way. Their jobs would count as crashed.
+        while is_claiming || !begins.is_empty() {
+            tokio::select! {
+                biased;
+                Some(first) = begins.next() => {
+                    let others = iter::from_fn(|| begins.next().now_or_never()?);
+                    let begun = iter::once(first).chain(others).flatten();
+                    self.start_batch(begun, &mut handler);
                 }
+                batch = batches.recv(), if is_claiming => match batch {
+                    Some(batch) => begins.extend(self.enqueue_batch(batch)),
+                    None => {
+                        is_claiming = false;
+                        self.waiting.release_all();
+                    }
+                },
+                Some(ended) = self.tasks.join_next() => ended.map_err(on_task_failure)?,
             }
-            // One task for the batch wakes the session's thread only once.
-            let runtime = context.store.zk.session_runtime();
-            self.tasks.spawn_on(attempts.collect(), runtime);
             while let Some(ended) = self.tasks.try_join_next() {
                 ended.map_err(on_task_failure)?;
             }
         }
-        drop(batches);
+        // The recorder ends after the last task that can send it a job.
+        drop(self.context);
         while let Some(ended) = self.tasks.join_next().await {
             ended.map_err(on_task_failure)?;
         }
         Ok(())
     }
 
-    /// Returns the next batch with its slots. Only jobs that are done can still have these.
-    async fn receive_batch(
+    /// Lets the jobs wait for their slots. Returns a future for the begin of each.
+    fn enqueue_batch<T: DeserializeOwned>(
         &mut self,
-        batches: &mut mpsc::UnboundedReceiver<Vec<PermittedNode>>,
-    ) -> Option<(Vec<PermittedNode>, Permit)> {
-        let claimed = batches.recv().await?;
-        let count = u32::try_from(claimed.len()).ok()?;
-        let slots = Arc::clone(&self.slots).acquire_many_owned(count);
-        Some((claimed, slots.await.ok()?))
+        mut batch: Vec<PermittedNode>,
+    ) -> Vec<impl Future<Output = Option<(BegunJob, JobInput<T>)>> + use<T>> {
+        if self.context.shutdown.token.is_cancelled() {
+            batch.clear();
+        }
+        let mut jobs = Vec::with_capacity(batch.len());
+        let mut begins = Vec::with_capacity(batch.len());
+        for node in batch {
+            let (to_worker, begun) = oneshot::channel();
+            if let Some((job, input)) = self.decode_job(node, to_worker) {
+                jobs.push(job);
+                begins.push(begun.map(|begun| Some((begun.ok()?, input))));
+            }
+        }
+        self.waiting.extend(jobs);
+        begins
     }
 
     /// Returns a job that can run, with its arguments. If the job's last attempt has crashed, or
     /// the job cannot be decoded, this spawns a task that handles it instead.
     fn decode_job<T: DeserializeOwned>(
         &mut self,
-        claimed: PermittedNode,
-    ) -> Option<RunnableJob<T>> {
-        let (claimed, claim_permit) = claimed;
+        node: PermittedNode,
+        to_worker: oneshot::Sender<BegunJob>,
+    ) -> Option<(WaitingJob, JobInput<T>)> {
+        let PermittedNode {
+            claimed,
+            claim_permit,
+            deadline,
+        } = node;
         let store = &self.context.store;
         let data = claimed.node.data.clone();
         let document = match JobDocument::parse(&data) {
@@ -238,12 +275,16 @@ impl Worker {
             return None;
         }
         match decode_args(&document) {
-            Ok(args) => Some(RunnableJob {
-                job,
-                args,
-                meta: document.meta,
-                claim_permit,
-            }),
+            Ok(args) => {
+                let waiting = WaitingJob {
+                    job,
+                    claim_permit,
+                    deadline,
+                    to_worker,
+                };
+                let meta = document.meta;
+                Some((waiting, JobInput { args, meta }))
+            }
             Err(error) => {
                 self.spawn(claim_permit, skip_undecodable(job, error));
                 None
@@ -251,21 +292,41 @@ impl Worker {
         }
     }
 
+    /// Starts the handlers. During a shutdown, it gives the jobs back instead.
+    fn start_batch<T, F>(
+        &mut self,
+        batch: impl Iterator<Item = (BegunJob, JobInput<T>)>,
+        handler: &mut impl FnMut(Job<T>) -> F,
+    ) where
+        F: Future<Output = Result<(), JobError>> + Send + 'static,
+    {
+        let attempts = FuturesUnordered::new();
+        for (begun, input) in batch {
+            attempts.push(match self.context.shutdown.token.is_cancelled() {
+                true => give_back(begun).boxed(),
+                false => self.start_job(begun, input, handler),
+            });
+        }
+        // One task for the batch wakes the session's thread only once.
+        let runtime = self.context.store.zk.session_runtime();
+        self.tasks.spawn_on(attempts.collect(), runtime);
+    }
+
     /// Spawns the handler. Returns the future that waits for it, and records its result.
     fn start_job<T, F>(
         &self,
-        runnable: RunnableJob<T>,
+        begun: BegunJob,
+        JobInput { args, meta }: JobInput<T>,
         handler: &mut impl FnMut(Job<T>) -> F,
     ) -> BoxFuture<'static, ()>
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
-        let RunnableJob {
+        let BegunJob {
             job,
-            args,
-            meta,
             claim_permit,
-        } = runnable;
+            slot,
+        } = begun;
         let attempt = job.failures.saturating_add(1);
         let id = job.id;
         // At this level, the span adds the id to a warning even if the log has only warnings.
@@ -295,7 +356,13 @@ impl Worker {
         };
         let job = Arc::new(job);
         let task = span.in_scope(|| HandlerTask::spawn(job.term(), job.clone(), call));
-        let attempt = Arc::clone(&self.context).supervise(job, task, claim_permit, started_at);
+        let running = RunningJob {
+            job,
+            claim_permit,
+            slot,
+            started_at,
+        };
+        let attempt = Arc::clone(&self.context).supervise(running, task);
         attempt.instrument(span).boxed()
     }
 
@@ -313,41 +380,10 @@ fn decode_args<T: DeserializeOwned>(document: &JobDocument<'_>) -> Result<T, Cod
     decoded.map_err(CodecError::new)
 }
 
-/// Marks the jobs as begun. Returns those for which this has succeeded, and releases the others.
-async fn begin_jobs<T>(store: &JobStore, jobs: Vec<RunnableJob<T>>) -> Vec<RunnableJob<T>> {
-    let batches = store.split_into_batches(jobs, |runnable| runnable.job.data().len());
-    let begun = join_all(batches.into_iter().map(begin_batch)).await;
-    begun.into_iter().flatten().collect()
-}
-
-async fn begin_batch<T>(mut batch: Vec<RunnableJob<T>>) -> Vec<RunnableJob<T>> {
-    loop {
-        let mut jobs: Vec<_> = batch.iter_mut().map(|runnable| &mut runnable.job).collect();
-        let Err(error) = ClaimedJob::begin_all(&mut jobs).boxed().await else {
-            return batch;
-        };
-        // One job that this worker may not write, or that is gone, must not stop the others.
-        match error {
-            BeginError::Gone(index) => {
-                let job = batch.remove(index).job;
-                debug!(path = job.path(), id = %job.id, "the job was deleted after its claim");
-            }
-            BeginError::Refused(index, error) => {
-                batch.remove(index).job.on_write_error(&error, NOT_BEGUN);
-            }
-            BeginError::Failed(error) => {
-                for RunnableJob { job, .. } in batch.drain(..) {
-                    job.on_write_error(&error, NOT_BEGUN);
-                }
-            }
-        }
-    }
-}
-
 /// Makes a job ready again that is marked as begun, but whose handler was not called.
-async fn give_back(job: ClaimedJob) {
-    if let Err(error) = job.postpone(Duration::ZERO).await {
-        job.on_write_error(&error, NOT_RECORDED);
+async fn give_back(begun: BegunJob) {
+    if let Err(error) = begun.job.postpone(Duration::ZERO).await {
+        begun.job.on_write_error(&error, NOT_RECORDED);
     }
 }
 

@@ -229,9 +229,11 @@ fn parse_prefix(head: &str) -> Option<(Family, Access)> {
 fn split_protection_uuid(head: &str) -> (Family, &str) {
     let after = |prefix, uuid_length, separator| {
         let (uuid, rest) = head.strip_prefix(prefix)?.split_at_checked(uuid_length)?;
+        // Without an early exit, the compiler checks many bytes at once.
+        let is_uuid_byte = |byte: u8| byte.is_ascii_hexdigit() | (byte == b'-');
         let is_uuid = uuid
-            .chars()
-            .all(|digit| digit.is_ascii_hexdigit() || digit == '-');
+            .bytes()
+            .fold(true, |all, byte| all & is_uuid_byte(byte));
         rest.strip_prefix(separator).filter(|_| is_uuid)
     };
     if let Some(label) = after("_c_", 36, "-") {

@@ -23,7 +23,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::pin::pin;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -179,8 +178,8 @@ impl LockQueue {
 
     /// Contends until this client holds the lock. If the client loses its position, it contends
     /// again.
-    pub(crate) async fn acquire(&self, kind: LockKind) -> Result<HeldNodes> {
-        let acquiring = async {
+    pub(crate) fn acquire(&self, kind: LockKind) -> impl Future<Output = Result<HeldNodes>> {
+        let acquiring = async move {
             loop {
                 let waiter = self.enqueue(kind).await?;
                 let acquired = waiter.acquire().await?;
@@ -189,7 +188,7 @@ impl LockQueue {
                 }
             }
         };
-        acquiring.instrument(self.tracing_span()).await
+        acquiring.instrument(self.tracing_span())
     }
 
     /// Creates the tracing span for the wait.
@@ -299,9 +298,8 @@ impl LockQueue {
     }
 
     /// Joins the queue at its end.
-    pub(crate) async fn enqueue(&self, kind: LockKind) -> Result<LockWaiter<'_>> {
+    pub(crate) fn enqueue(&self, kind: LockKind) -> impl Future<Output = Result<LockWaiter<'_>>> {
         self.enqueue_as(self.options.effective_layout().label(kind))
-            .await
     }
 
     /// Joins the queue with a name that ends with the label of a kind.
@@ -566,9 +564,9 @@ impl<'a> LockWaiter<'a> {
                 WaiterPosition::First => return Ok(Some(self.into_held_nodes())),
                 WaiterPosition::NodeDeleted => return Ok(None),
                 WaiterPosition::Behind(path) => {
-                    report
-                        .run_beside(pin!(self.wait_for_predecessor(&path)))
-                        .await?;
+                    // This is a large future, which a free lock does not need.
+                    let mut wait = Box::pin(self.wait_for_predecessor(&path));
+                    report.run_beside(wait.as_mut()).await?;
                 }
             }
         }
@@ -626,7 +624,7 @@ impl<'a> LockWaiter<'a> {
             if is_valid || !matches!(position, WaiterPosition::First) {
                 return Ok(position);
             }
-            self.lease.renewed().await;
+            Box::pin(self.lease.renewed()).await;
         }
     }
 
@@ -683,7 +681,8 @@ impl<'a> LockWaiter<'a> {
         if page.is_complete || matches!(position, WaiterPosition::Behind(_)) {
             return Ok(position);
         }
-        let names = list_children(self.node.session(), &self.lock_queue.directory).await?;
+        let list = list_children(self.node.session(), &self.lock_queue.directory);
+        let names = Box::pin(list).await?;
         self.find_position(&names).await
     }
 

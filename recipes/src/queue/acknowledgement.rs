@@ -75,7 +75,7 @@ async fn remove_claimed_items(
         items.push(ExpectedNode::new(&reader, path, claim.item_czxid));
     }
 
-    let error = match commit_if_present(&zk, &txn, &items).await {
+    let error = match commit_if_present(&zk, txn, &items).await {
         Ok(CommitEnd::Applied(_)) => return Ok(()),
         Ok(CommitEnd::Gone(_)) => return Err(first.term.rejected_write_loss().into()),
         Err(Error::Client(error)) => error,

@@ -24,6 +24,7 @@ use crate::support::task::on_task_failure;
 #[derive(Debug)]
 pub(crate) struct ClaimedNode {
     pub(crate) name: String,
+    pub(crate) path: String,
     pub(crate) node: Node,
     pub(crate) claim: HeldNodes,
 }
@@ -114,16 +115,10 @@ impl ClaimAttempt {
             ItemChoice::Names(names) => (names, Vec::new(), Vec::new()),
         };
 
-        let mut taken = taken.into_iter();
-        let mut markers = markers.into_iter();
-        let mut claims = Vec::new();
-        for name in &names {
-            claims.push(self.hold_claim(name, taken.next(), markers.next()));
-        }
-        let results = join_all(claims).await;
+        let results = self.hold_claims(&names, taken, markers).await;
 
         let mut fetched = FetchedItems::new(Vec::new());
-        let mut claims = Vec::new();
+        let mut claims = Vec::with_capacity(names.len());
         let mut refusal = None;
         for (name, result) in names.into_iter().zip(results) {
             match result {
@@ -167,6 +162,25 @@ impl ClaimAttempt {
         }
     }
 
+    /// Returns a result for each name. The server has `taken` all of them, or none.
+    async fn hold_claims(
+        &self,
+        names: &[String],
+        taken: Vec<OwnedNode>,
+        markers: Vec<OwnedNode>,
+    ) -> Vec<zk_client::Result<HeldNodes>> {
+        if !self.needs_marker && !taken.is_empty() {
+            return Vec::from_iter(taken.into_iter().map(|claim| Ok(self.begin_term(claim))));
+        }
+        let mut taken = taken.into_iter();
+        let mut markers = markers.into_iter();
+        let mut claims = Vec::new();
+        for name in names {
+            claims.push(self.hold_claim(name, taken.next(), markers.next()));
+        }
+        join_all(claims).await
+    }
+
     /// Creates the claim, unless the server has `taken` it.
     async fn hold_claim(
         &self,
@@ -188,9 +202,13 @@ impl ClaimAttempt {
             let held = HeldNodes::with_fence_marker(Resource::Item, session, claim, marker);
             return Box::pin(held).await;
         }
-        let lease = session.lease();
-        let hold = |node| HeldNodes::new(Resource::Item, node, lease, LossPolicy::default());
-        claim.await.map(hold)
+        let _lease = session.lease();
+        claim.await.map(|claim| self.begin_term(claim))
+    }
+
+    fn begin_term(&self, claim: OwnedNode) -> HeldNodes {
+        let lease = self.session.lease();
+        HeldNodes::new(Resource::Item, claim, lease, LossPolicy::default())
     }
 
     /// Reads the claimed items together. Releases the claims of those that it cannot read.
@@ -201,9 +219,15 @@ impl ClaimAttempt {
     ) {
         let paths = Vec::from_iter(claims.iter().map(|(name, _)| self.queue.item_path(name)));
         let nodes = self.session.get_all(&paths).await;
-        for ((name, claim), node) in claims.into_iter().zip(nodes) {
+        fetched.items.reserve(claims.len());
+        for (((name, claim), path), node) in claims.into_iter().zip(paths).zip(nodes) {
             match node {
-                Ok((node, _)) => fetched.items.push(ClaimedNode { name, node, claim }),
+                Ok((node, _)) => fetched.items.push(ClaimedNode {
+                    name,
+                    path,
+                    node,
+                    claim,
+                }),
                 Err(error) => fetched.errors.push((name, error)),
             }
         }

@@ -143,6 +143,25 @@ impl<S: ItemSource> Consumer<S> {
 
     /// Retries until it gets items, or an error that the application must see.
     pub(crate) async fn next_batch(&mut self, count: usize) -> Result<Vec<S::Item>> {
+        self.retry_next_batch(count, |_| true).await
+    }
+
+    /// Like [`next_batch`](Self::next_batch), but returns no items once the consumer has stopped
+    /// [draining](Self::is_draining).
+    pub(crate) async fn next_batch_of_backlog(&mut self, count: usize) -> Result<Vec<S::Item>> {
+        self.retry_next_batch(count, Self::is_draining).await
+    }
+
+    /// Whether the server chooses the items from a backlog.
+    pub(crate) const fn is_draining(&self) -> bool {
+        self.watched_items.is_none()
+    }
+
+    async fn retry_next_batch(
+        &mut self,
+        count: usize,
+        may_continue: fn(&Self) -> bool,
+    ) -> Result<Vec<S::Item>> {
         self.queue.options.check(&self.queue.path)?;
         if count == 0 {
             return Err(invalid_argument("count", count, "more than zero"));
@@ -155,7 +174,7 @@ impl<S: ItemSource> Consumer<S> {
                 self.watched_items = None;
             }
             match batch {
-                Ok(batch) if batch.is_empty() => {}
+                Ok(batch) if batch.is_empty() && may_continue(self) => {}
                 // The quota may have room for a single claim, although it has refused the batch.
                 Err(error) if count > 1 && error.kind() == Some(&ErrorKind::QuotaExceeded) => {
                     count = 1;

@@ -58,7 +58,9 @@ pub(super) fn stream_batches<T: Send + 'static>(
     count: usize,
 ) -> DeliveryBatches<T> {
     let state = Arc::clone(queue);
-    let convert = move |ClaimedNode { name, node, claim }| {
+    let convert = move |ClaimedNode {
+                            name, node, claim, ..
+                        }| {
         let item_node = state.decode_item_node(name, node, &decode)?;
         Some(ClaimedItem::new(&state, claim, item_node))
     };

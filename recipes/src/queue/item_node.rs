@@ -5,6 +5,7 @@
 //! `zk-server` checks it in the transaction. Apache's server cannot, so there the consumer compares
 //! it directly before the write.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
@@ -61,29 +62,33 @@ impl QueueState {
 }
 
 /// The znode that a write is meant for.
-pub(crate) struct ExpectedNode {
+pub(crate) struct ExpectedNode<'a> {
     /// The items of one transaction can come from queues with different chroots.
     zk: Handle,
-    path: String,
+    path: Cow<'a, str>,
     condition: StatCondition,
 }
 
-impl ExpectedNode {
-    pub(crate) fn new(zk: &Handle, path: String, czxid: Zxid) -> Self {
+impl<'a> ExpectedNode<'a> {
+    pub(crate) fn new(zk: &Handle, path: impl Into<Cow<'a, str>>, czxid: Zxid) -> Self {
         Self::with_condition(zk, path, StatCondition::Czxid(czxid))
     }
 
-    pub(crate) fn with_condition(zk: &Handle, path: String, condition: StatCondition) -> Self {
+    pub(crate) fn with_condition(
+        zk: &Handle,
+        path: impl Into<Cow<'a, str>>,
+        condition: StatCondition,
+    ) -> Self {
         let zk = zk.clone();
         Self {
             zk,
-            path,
+            path: path.into(),
             condition,
         }
     }
 
     async fn is_present(&self) -> zk_client::Result<bool> {
-        match self.zk.exists(&self.path).await {
+        match self.zk.exists(&*self.path).await {
             Ok(stat) => Ok(stat.is_some_and(|stat| self.condition.is_met_by(&stat))),
             Err(error) => Err(error.with_outcome(Outcome::NotApplied)),
         }
@@ -108,12 +113,16 @@ pub(crate) fn item_txn(zk: &Handle) -> Txn {
 /// Commits an [`item_txn`] if these znodes still exist.
 pub(crate) async fn commit_if_present(
     zk: &Handle,
-    txn: &Txn,
-    items: &[ExpectedNode],
+    txn: Txn,
+    items: &[ExpectedNode<'_>],
 ) -> Result<CommitEnd> {
+    let check = |item: &ExpectedNode<'_>| item.zk.check_stat(&item.path, item.condition);
+    let txn = txn.prepend_ops(items.iter().map(check));
     let attempt = || async {
-        let committed = match commit_with_checks(txn.clone(), items).await {
-            Err(error) if needs_reads(&error) => commit_after_reads(txn.clone(), items).await,
+        let committed = match commit_with_checks(&txn, items).await {
+            Err(error) if needs_reads(&error) => {
+                commit_after_reads(txn.clone().without_first_ops(items.len()), items).await
+            }
             committed => committed,
         };
         match committed {
@@ -128,11 +137,9 @@ pub(crate) async fn commit_if_present(
 
 type CommitResult = zk_client::Result<CommitEnd>;
 
-async fn commit_with_checks(txn: Txn, items: &[ExpectedNode]) -> CommitResult {
-    let checks = items
-        .iter()
-        .map(|item| item.zk.check_stat(&item.path, item.condition));
-    match txn.prepend_ops(checks).commit_once().await {
+/// The transaction begins with a check of each item.
+async fn commit_with_checks(txn: &Txn, items: &[ExpectedNode<'_>]) -> CommitResult {
+    match txn.commit_once_by_ref().await {
         Ok(mut results) => Ok(CommitEnd::Applied(results.split_off(items.len()))),
         Err(error) => match error.txn_index() {
             Some(index) if index < items.len() && is_write_conflict(&error) => {
@@ -152,8 +159,11 @@ fn needs_reads(error: &zk_client::Error) -> bool {
     is_refused && error.outcome() == Outcome::NotApplied
 }
 
-async fn commit_after_reads(txn: Txn, items: &[ExpectedNode]) -> CommitResult {
-    let reads: Vec<_> = items.iter().map(ExpectedNode::is_present).collect();
+async fn commit_after_reads(txn: Txn, items: &[ExpectedNode<'_>]) -> CommitResult {
+    let mut reads = Vec::new();
+    for item in items {
+        reads.push(item.is_present());
+    }
     let are_present = try_join_all(reads).await?;
     match are_present.iter().position(|is_present| !is_present) {
         Some(index) => Ok(CommitEnd::Gone(index)),

@@ -237,7 +237,7 @@ impl QueueState {
             items.push(ExpectedNode::new(zk, path, node.stat.czxid));
         }
 
-        if let CommitEnd::Gone(_) = commit_if_present(zk, &txn, &items).await? {
+        if let CommitEnd::Gone(_) = commit_if_present(zk, txn, &items).await? {
             return Ok(Vec::new());
         }
         let removed = nodes
@@ -261,7 +261,7 @@ impl QueueState {
         // The create proves the permission, and leaves nothing behind.
         let delete = item_txn(zk).op(zk.delete(&path).version(stat.version));
         let proof = delete.op(zk.create(&path, "").acl(acl.clone()));
-        let end = match commit_if_present(zk, &proof.delete(&path), &expected).await {
+        let end = match commit_if_present(zk, proof.delete(&path), &expected).await {
             // An item that is put back waits for room.
             Err(error) if error.kind() == Some(&ErrorKind::QuotaExceeded) => {
                 return self.delete_items(zk, vec![(item_node, acl)]).await;
@@ -274,7 +274,7 @@ impl QueueState {
                 item_node.items.truncate(1);
                 item_node.node.data = format.keep_first_item(data);
                 let write = item_txn(zk).op(zk.set(&path, rest).version(stat.version));
-                let end = commit_if_present(zk, &write, &expected).await;
+                let end = commit_if_present(zk, write, &expected).await;
                 end.map_err(explain_refused_write)?
             }
             end => end?,

@@ -238,7 +238,10 @@ impl QueueState {
     }
 
     pub(crate) fn item_path(&self, name: &str) -> String {
-        child_path(&self.items_path(), name)
+        match self.options.format {
+            QueueFormat::KazooLocking => child_path(&self.items_path(), name),
+            _ => child_path(&self.path, name),
+        }
     }
 
     /// The result is final after [`QueueState::locate_claims`].

@@ -1,6 +1,7 @@
 //! Job queues. The conformance suite has the rules that all recipes share, and those of a fleet.
 
 mod batches;
+mod claims_ahead;
 mod foreign_znodes;
 mod ids;
 mod limits;
