@@ -9,7 +9,7 @@ use zk_client::{Handle, Outcome};
 use zk_recipes::{Error, JobId, JobQueue, Result};
 
 use super::jobs::{
-    FLAKY_JOB, GOOD_JOB, JOBS_PATH, JobOffer, JobReport, POISON_JOB, THROTTLED_JOB,
+    FLAKY_JOB, GOOD_JOB, JOBS_PATH, JobOffer, JobReport, POISON_JOB, SHORT_JOB, THROTTLED_JOB,
     UNDECODABLE_JOB, WorkerSettings, draw_delay,
 };
 use crate::apps::AppReport;
@@ -22,6 +22,8 @@ pub(super) struct ProducerPlan {
     pub(super) put_timeout: Duration,
     pub(super) has_foreign_jobs: bool,
     pub(super) has_undecodable_jobs: bool,
+    /// Whether some calls add many short jobs before the others.
+    pub(super) has_bursts: bool,
 }
 
 pub(super) async fn produce_jobs(mut task: AppTask, jobs: JobQueue<Value>, plan: ProducerPlan) {
@@ -72,6 +74,10 @@ fn draw_names(task: &mut AppTask, plan: ProducerPlan, is_delayed: bool) -> Vec<S
     if !is_delayed {
         kinds.resize(task.random.pick(&[0, 1, 1, 3]), kind);
         kinds.push(GOOD_JOB);
+        if plan.has_bursts && task.random.chance(100) {
+            let count = task.random.pick(&[10, 30]);
+            kinds.splice(..0, std::iter::repeat_n(SHORT_JOB, count));
+        }
     }
     let draw_name = |kind| format!("{kind}-{:014x}", task.draw_unique_number());
     kinds.into_iter().map(draw_name).collect()

@@ -25,6 +25,8 @@ use crate::plan::APPS_MAX;
 pub(crate) const JOBS_PATH: &str = "/jobs";
 /// The name of a job that never fails begins with this.
 pub(crate) const GOOD_JOB: &str = "good";
+/// A good job that takes no time. A backlog of these lets a worker claim ahead.
+pub(super) const SHORT_JOB: &str = "good-short";
 /// This job fails in any way, or succeeds.
 pub(super) const FLAKY_JOB: &str = "flaky";
 /// This job fails in each attempt.
@@ -104,6 +106,7 @@ pub(super) fn start(task: &mut AppTask) {
         put_timeout: Duration::MAX,
         has_foreign_jobs: random.chance(300),
         has_undecodable_jobs: random.chance(250),
+        has_bursts: max_jobs.is_none() && random.chance(400),
     };
     let has_stuck_ready_jobs = operator.stays_paused || producer.has_undecodable_jobs;
     if max_jobs.is_some() {
@@ -196,7 +199,7 @@ async fn handle_job(
     ));
     let claim = HeldResource::exclusive(name, job.token());
     task.report(AppReport::Holding(claim.clone()));
-    if task.random.chance(500) {
+    if !name.starts_with(SHORT_JOB) && task.random.chance(500) {
         task.think_time = WORK_TIME;
         stop.run_until_stop(&job, task.hold(&[claim], &job)).await;
     }
