@@ -17,7 +17,7 @@ pub(super) const CLAIM_AHEAD_TIMEOUT: Duration = Duration::from_millis(100);
 /// A worker claims ahead half as many jobs as it has started and finished within this time.
 const RECENT_TIME: Duration = Duration::from_millis(40);
 
-/// The server passes all claimed jobs when it searches for the next ones.
+/// The server must skip each claimed job when it searches for the next ones.
 const CLAIMS_AHEAD_MAX: usize = 256;
 
 /// The pace of one worker.
@@ -41,7 +41,7 @@ impl ClaimAhead {
         self.count_max
     }
 
-    /// Records jobs whose finish is stored.
+    /// Records done jobs after the write of their finish has ended.
     pub(super) fn on_finished(&self, start_times: impl Iterator<Item = Instant>) {
         let mut times = self.start_times();
         times.extend(start_times);

@@ -1,7 +1,7 @@
 //! Runs a handler for the jobs of a queue.
 //!
 //! ```text
-//!  claim ─► wait for slots ─► record the begin ─► run the handlers ─► record the results
+//!  claim ─► wait for a slot ─► begin ─► run the handler ─► record the result
 //! ```
 //!
 //! These steps run at the same time, each for the jobs that are waiting for it. The next claim
@@ -13,7 +13,7 @@
 //! costs at most that many jobs an attempt. Only a worker that [claims ahead](super::claim_ahead)
 //! has more claim permits.
 //!
-//! A task waits for the handlers' tasks, and records their results. It runs on the session's
+//! Other tasks wait for the handlers, and record begins and results. They run on the session's
 //! runtime, not on the application's, so a handler that blocks its thread still gets its timeout.
 
 use std::iter;
@@ -197,7 +197,7 @@ impl Worker {
         // Each future ends when its job has begun, or has been released.
         let mut begins = FuturesUnordered::new();
         let mut is_claiming = true;
-        // A shutdown must wait for the begins on their way. Their jobs would count as crashed.
+        // A shutdown waits for the begins on their way, or their jobs would count as crashed.
         while is_claiming || !begins.is_empty() {
             tokio::select! {
                 biased;

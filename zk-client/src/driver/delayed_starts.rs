@@ -1,7 +1,7 @@
 //! Starts the tasks of values that are still alive after a delay.
 //!
 //! Most guards are dropped within milliseconds. A task for each would wake the session's thread
-//! twice for nothing. So all young values of a session share one task and one timer.
+//! twice for nothing. So all waiting values of a session share one task and one timer.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

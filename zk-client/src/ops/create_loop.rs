@@ -135,7 +135,7 @@ impl CreateLoop {
             None => {
                 let mut outgoing = prepared.into_request(self.retry.deadline.remaining());
                 outgoing.has_recovery = self.uuid.is_some() && self.is_safe_to_recreate();
-                // The usual case needs no future for a second attempt.
+                // `recover` handles a refused inheritance, so the first attempt needs no fallback.
                 let zk = self.handle().clone();
                 self.has_sent_inheritance = is_first_attempt && outgoing.request.inherits_acl();
                 if is_first_attempt {
