@@ -3,11 +3,13 @@
 //! Each scalar and each array keeps its text. A `serde_json::Value` would round long numbers, and
 //! would hide a repeated key from the application's type.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::borrow::Cow;
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 
 use serde::de::{MapAccess, Visitor};
-use serde::{Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 use zk_client::__private::{describe_json_error, skip_byte_order_mark};
 use zk_client::CodecError;
@@ -20,15 +22,29 @@ const DEPTH_MAX: usize = 128;
 pub struct MergedValue<'a> {
     /// The path of the last layer that has this part.
     layer: &'a str,
+    position: FieldPosition,
     content: MergedContent<'a>,
+}
+
+/// The place where a field has first appeared. The fields of an object keep this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct FieldPosition {
+    layer_index: usize,
+    field_index: usize,
 }
 
 #[derive(Debug)]
 enum MergedContent<'a> {
-    /// The fields keep the order in which they have first appeared.
-    Object(Vec<(String, MergedValue<'a>)>),
+    Object(MergedFields<'a>),
     Leaf(&'a RawValue),
 }
+
+type MergedFields<'a> = HashMap<Cow<'a, str>, MergedValue<'a>>;
+
+/// Borrows the text of a key, unless it has an escape.
+#[derive(Deserialize)]
+#[serde(transparent)]
+struct FieldKey<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Merges layers, each of which is a path and its data. An empty layer adds nothing. Returns `None`
 /// if the first layer is empty.
@@ -39,18 +55,18 @@ pub fn merge_layers<'a>(
     layers: impl IntoIterator<Item = (&'a str, &'a [u8])>,
 ) -> Result<Option<MergedValue<'a>>, CodecError> {
     let mut merged: Option<MergedValue<'a>> = None;
-    for (path, data) in layers {
+    for (layer_index, (path, data)) in layers.into_iter().enumerate() {
         match (&merged, data) {
             (None, []) => return Ok(None),
             (Some(_), []) => continue,
             _ => {}
         }
-        let layer = parse_layer(path, data)
+        let layer = parse_layer(path, data, layer_index)
             .map_err(|reason| CodecError::new(format!("in the layer {path}: {reason}")))?;
-        merged = Some(match merged {
-            Some(earlier) => layer.apply_to(Some(earlier)),
-            None => layer,
-        });
+        match &mut merged {
+            Some(earlier) => earlier.apply(layer),
+            None => merged = Some(layer),
+        }
     }
     Ok(merged)
 }
@@ -80,7 +96,7 @@ pub fn find_repeated_key(json: &RawValue) -> Option<String> {
 ///
 /// # Errors
 /// If the JSON is no object.
-pub fn parse_fields(json: &RawValue) -> serde_json::Result<Vec<(String, &RawValue)>> {
+pub fn parse_fields(json: &RawValue) -> serde_json::Result<Vec<(Cow<'_, str>, &RawValue)>> {
     serde_json::Deserializer::from_str(json.get()).deserialize_map(FieldsVisitor)
 }
 
@@ -100,7 +116,7 @@ impl<'a> MergedValue<'a> {
     fn add_sources(&self, pointer: String, sources: &mut Vec<(String, &'a str)>) {
         match &self.content {
             MergedContent::Object(fields) if !fields.is_empty() => {
-                for (key, part) in fields {
+                for (key, part) in sort_fields(fields) {
                     let key = key.replace('~', "~0").replace('/', "~1");
                     part.add_sources(format!("{pointer}/{key}"), sources);
                 }
@@ -109,50 +125,59 @@ impl<'a> MergedValue<'a> {
         }
     }
 
-    fn parse(layer: &'a str, json: &'a RawValue, depth: usize) -> Result<Self, String> {
+    fn parse(
+        layer: &'a str,
+        json: &'a RawValue,
+        position: FieldPosition,
+        depth: usize,
+    ) -> Result<Self, String> {
+        let mut value = Self {
+            layer,
+            position,
+            content: MergedContent::Leaf(json),
+        };
         if !json.get().starts_with('{') {
-            let content = MergedContent::Leaf(json);
-            return Ok(Self { layer, content });
+            return Ok(value);
         }
         if depth == DEPTH_MAX {
             return Err(format!("more than {DEPTH_MAX} nested objects"));
         }
         let fields = parse_fields(json).map_err(|error| describe_json_error(&error))?;
-        if let Some(key) = find_repeated_field(&fields) {
-            return Err(format!("duplicate field `{key}`"));
+        let mut parts = MergedFields::with_capacity(fields.len());
+        for (field_index, (key, part)) in fields.into_iter().enumerate() {
+            let position = FieldPosition {
+                field_index,
+                ..position
+            };
+            match parts.entry(key) {
+                Entry::Occupied(entry) => return Err(format!("duplicate field `{}`", entry.key())),
+                Entry::Vacant(entry) => {
+                    entry.insert(Self::parse(layer, part, position, depth + 1)?)
+                }
+            };
         }
-        let mut parts = Vec::new();
-        for (key, part) in fields {
-            parts.push((key, Self::parse(layer, part, depth + 1)?));
-        }
-        let content = MergedContent::Object(parts);
-        Ok(Self { layer, content })
+        value.content = MergedContent::Object(parts);
+        Ok(value)
     }
 
-    /// Uses this value as a patch for `target`.
-    fn apply_to(self, target: Option<Self>) -> Self {
-        let MergedContent::Object(patches) = self.content else {
-            return self;
-        };
-        let old_fields = match target.map(|target| target.content) {
-            Some(MergedContent::Object(fields)) => fields,
-            _ => Vec::new(),
-        };
-        let mut keys = Vec::from_iter(old_fields.iter().map(|(key, _)| key.clone()));
-        let mut parts = BTreeMap::from_iter(old_fields);
-        for (key, patch) in patches {
-            let old = parts.remove(&key);
-            if old.is_none() {
-                keys.push(key.clone());
+    /// Applies a patch. The time depends only on the size of the patch.
+    fn apply(&mut self, patch: Self) {
+        self.layer = patch.layer;
+        match (&mut self.content, patch.content) {
+            (MergedContent::Object(fields), MergedContent::Object(patches)) => {
+                for (key, patch) in patches {
+                    match (fields.entry(key), patch.is_null()) {
+                        (Entry::Occupied(entry), true) => drop(entry.remove()),
+                        (Entry::Occupied(entry), false) => entry.into_mut().apply(patch),
+                        (Entry::Vacant(_), true) => {}
+                        (Entry::Vacant(entry), false) => entry.insert(patch).content.remove_nulls(),
+                    }
+                }
             }
-            if !patch.is_null() {
-                parts.insert(key, patch.apply_to(old));
+            (content, replacement) => {
+                *content = replacement;
+                content.remove_nulls();
             }
-        }
-        let fields = keys.iter().filter_map(|key| parts.remove_entry(key));
-        Self {
-            layer: self.layer,
-            content: MergedContent::Object(fields.collect()),
         }
     }
 
@@ -161,40 +186,68 @@ impl<'a> MergedValue<'a> {
     }
 }
 
+impl MergedContent<'_> {
+    /// Turns a patch into the result of applying it to nothing.
+    fn remove_nulls(&mut self) {
+        if let Self::Object(fields) = self {
+            fields.retain(|_, part| {
+                part.content.remove_nulls();
+                !part.is_null()
+            });
+        }
+    }
+}
+
 impl Serialize for MergedValue<'_> {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         match &self.content {
-            MergedContent::Object(fields) => {
-                out.collect_map(fields.iter().map(|(key, part)| (key, part)))
-            }
+            MergedContent::Object(fields) => out.collect_map(sort_fields(fields)),
             MergedContent::Leaf(json) => json.serialize(out),
         }
     }
 }
 
-fn parse_layer<'a>(path: &'a str, data: &'a [u8]) -> Result<MergedValue<'a>, String> {
-    let data = skip_byte_order_mark(data).map_err(|_| "it is UTF-16, expected UTF-8")?;
-    let json = serde_json::from_slice(data).map_err(|error| describe_json_error(&error))?;
-    MergedValue::parse(path, json, 0)
+fn sort_fields<'f, 'a>(fields: &'f MergedFields<'a>) -> Vec<(&'f str, &'f MergedValue<'a>)> {
+    let mut sorted = Vec::from_iter(fields.iter().map(|(key, part)| (&**key, part)));
+    sorted.sort_by_cached_key(|(_, part)| part.position);
+    sorted
 }
 
-fn find_repeated_field<'f>(fields: &'f [(String, &RawValue)]) -> Option<&'f str> {
+fn parse_layer<'a>(
+    path: &'a str,
+    data: &'a [u8],
+    layer_index: usize,
+) -> Result<MergedValue<'a>, String> {
+    let data = skip_byte_order_mark(data).map_err(|_| "it is UTF-16, expected UTF-8")?;
+    let json = serde_json::from_slice(data).map_err(|error| describe_json_error(&error))?;
+    let position = FieldPosition {
+        layer_index,
+        field_index: 0,
+    };
+    MergedValue::parse(path, json, position, 0)
+}
+
+fn find_repeated_field<'f>(fields: &'f [(Cow<'_, str>, &RawValue)]) -> Option<&'f str> {
     let mut seen = BTreeSet::new();
-    let mut keys = fields.iter().map(|(key, _)| key.as_str());
+    let mut keys = fields.iter().map(|(key, _)| &**key);
     keys.find(|key| !seen.insert(*key))
 }
 
 struct FieldsVisitor;
 
 impl<'de> Visitor<'de> for FieldsVisitor {
-    type Value = Vec<(String, &'de RawValue)>;
+    type Value = Vec<(Cow<'de, str>, &'de RawValue)>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        std::iter::from_fn(|| map.next_entry().transpose()).collect()
+        let mut fields = Vec::new();
+        while let Some((FieldKey(key), part)) = map.next_entry()? {
+            fields.push((key, part));
+        }
+        Ok(fields)
     }
 }
 
@@ -263,6 +316,15 @@ mod tests {
         let expected = r#"{"z":123456789012345678901234567890,"a":2,"m":1.10}"#;
         assert_eq!(merged, Ok(Some(expected.to_owned())));
         assert_eq!(merge(&["", "{}"]), Ok(None));
+    }
+
+    #[test]
+    fn a_field_that_returns_after_its_removal_comes_last() {
+        let first = r#"{"c": 1, "b": {"y": 1, "x": 2}, "a": 3}"#;
+        let second = r#"{"e": 4, "c": null, "b": {"w": 5, "y": 6}, "d": 7}"#;
+        let merged = merge(&[first, second, r#"{"c": 8, "\u0065": 9}"#]);
+        let expected = r#"{"b":{"y":6,"x":2,"w":5},"a":3,"e":9,"d":7,"c":8}"#;
+        assert_eq!(merged, Ok(Some(expected.to_owned())));
     }
 
     #[test]
