@@ -563,6 +563,28 @@ async fn many_foreign_children_hide_no_holder_and_block_no_lock() {
     assert!(client.try_lock().await.is_some());
 }
 
+/// A handover deletes many contenders in this way.
+#[tokio::test]
+async fn a_deleted_contender_queues_again_without_a_list_of_all_contenders() {
+    let (_server, [holder, client]) = start_with_proxied_clients().await;
+    let guard = holder.lock().await;
+    let _waiting = client.enqueue_for_lock().await;
+    let participants = holder.mutex().participants().await.unwrap();
+    for _ in 0..2 * zk_proto::PAGE_PREDECESSORS_MAX {
+        let later = holder.zk.create(format!("{LOCK_DIR}/lock-"), "");
+        later.ephemeral().sequential().await.unwrap();
+    }
+
+    let waits_again = client.proxy.wait_for_request(OpCode::GET_DATA);
+    let deletion = holder.zk.txn().delete(&participants[1].path);
+    deletion.delete(guard.path()).await.unwrap();
+    or_timeout(waits_again).await;
+    let full_lists = [OpCode::GET_CHILDREN, OpCode::GET_CHILDREN2];
+    assert_eq!(full_lists.map(|op| client.count_requests(op)), [0, 0]);
+    let participants = holder.mutex().participants().await.unwrap();
+    assert_eq!(participants.len(), 2 * zk_proto::PAGE_PREDECESSORS_MAX + 1);
+}
+
 /// A writer that becomes a reader creates the newest child, with the lowest number.
 #[tokio::test]
 async fn the_lock_waits_for_a_newer_contender_with_a_lower_number() {

@@ -674,11 +674,17 @@ impl<'a> LockWaiter<'a> {
     }
 
     /// Finds this contender in a page. If the page is incomplete and shows no reason to wait, this
-    /// lists all children.
+    /// lists all children, unless the contender's znode is gone.
     async fn find_position_in_page(&mut self, page: &mut PageNames) -> Result<WaiterPosition> {
         page.names.retain(|name| !is_reserved_name(name));
         let position = self.find_position(&page.names).await?;
         if page.is_complete || matches!(position, WaiterPosition::Behind(_)) {
+            return Ok(position);
+        }
+        // A rank or a handover deletes many contenders at once, and each would list all others.
+        if matches!(position, WaiterPosition::NodeDeleted)
+            && self.node.session().exists(self.node.path()).await == Ok(None)
+        {
             return Ok(position);
         }
         let list = list_children(self.node.session(), &self.lock_queue.directory);
