@@ -229,6 +229,58 @@ async fn a_late_write_of_a_replaced_node_does_not_stay() {
 }
 
 #[tokio::test]
+async fn a_write_of_a_node_takes_one_request() {
+    use_test_runtime();
+    let (_server, _zk, client) = start_direct_and_proxied().await;
+    let checked = client.proxy.wait_for_request(OpCode::EXISTS);
+    let node = PersistentNode::new(&client.zk, "/a", "0");
+    or_timeout(checked).await;
+    client.wait_for_replies().await;
+
+    let count_all = || {
+        let ops = [
+            OpCode::SET_DATA,
+            OpCode::EXISTS,
+            OpCode::ADD_WATCH,
+            OpCode::REMOVE_WATCHES,
+        ];
+        ops.map(|op| client.count_requests(op))
+    };
+    for number in 1..=10 {
+        or_timeout(node.set(number.to_string())).await.unwrap();
+    }
+    client.wait_for_replies().await;
+    assert_eq!(count_all(), [10, 1, 1, 0]);
+}
+
+/// The owner receives the events of all writes together, before it knows the zxid of its own one.
+#[tokio::test]
+async fn a_foreign_write_before_or_after_a_write_of_the_owner_does_not_stay() {
+    let (_server, zk, client) = start_direct_and_proxied().await;
+    let node = PersistentNode::new(&client.zk, "/a", "");
+    or_timeout(node.ready()).await.unwrap();
+    for [before, after] in [[0, 0], [1, 0], [0, 1], [1, 1], [2, 2]] {
+        let own = format!("{before}-{after}");
+        let write_foreign = async |count| {
+            for _ in 0..count {
+                zk.set("/a", "foreign").await.unwrap();
+            }
+        };
+        let held_replies = client.proxy.pause_frames(zk_testkit::Direction::ToClient);
+        write_foreign(before).await;
+        let (written, ()) = tokio::join!(or_timeout(node.set(own.clone())), async {
+            wait_for_node(&zk, "/a", &own).await;
+            write_foreign(after).await;
+            drop(held_replies);
+        });
+        written.unwrap();
+        wait_for_node(&zk, "/a", &own).await;
+        // A repeated write returns only after the reply to the write that has restored the data.
+        or_timeout(node.set(own)).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn the_newest_of_two_nodes_in_one_session_replaces_the_other() {
     let (_server, zk) = start_with_client().await;
     let old = PersistentNode::new(&zk, "/a", "old");

@@ -28,6 +28,7 @@ use zk_client::{ErrorKind, Handle, OwnedNode, RetryPolicy, SessionId, SessionRef
 use zk_proto::inheritance::AclRole;
 use zk_proto::path::parent_of;
 
+use super::own_node_watch::OwnNodeWatch;
 use crate::error::{Error, Result};
 use crate::guard::held_nodes::delete_owned_node;
 use crate::layout::{check_service_instance, is_same_registration};
@@ -404,12 +405,13 @@ impl KeepAliveTask {
         let path = self.spec.path.clone();
         let mut desired_data = self.desired_data.clone();
         let stop = self.stop.clone();
+        let mut watch = OwnNodeWatch::default();
         loop {
             let written = self.status.borrow().written_revision;
             let changed = desired_data.wait_for(|desired| desired.number > written);
             tokio::select! {
                 biased;
-                exists = self.wait_for_foreign_write(session, czxid) => {
+                exists = self.wait_for_foreign_write(session, czxid, &mut watch) => {
                     if !exists? {
                         break;
                     }
@@ -452,10 +454,20 @@ impl KeepAliveTask {
     }
 
     /// Waits until the znode is deleted or has foreign data. Returns whether it still exists.
-    async fn wait_for_foreign_write(&mut self, session: &SessionRef, czxid: Zxid) -> Result<bool> {
-        while let (Some(stat), watch) = session.exists(&self.spec.path).watched().await?
-            && stat.czxid == czxid
-        {
+    async fn wait_for_foreign_write(
+        &mut self,
+        session: &SessionRef,
+        czxid: Zxid,
+        watch: &mut OwnNodeWatch,
+    ) -> Result<bool> {
+        loop {
+            let path = &self.spec.path;
+            let change = watch.wait_for_change(session, path, self.written_zxid);
+            change.await?;
+            let stat = session.exists(path).await?;
+            let Some(stat) = stat.filter(|stat| stat.czxid == czxid) else {
+                return Ok(false);
+            };
             if stat.mzxid != self.written_zxid {
                 let mut write = self.read_foreign_write(session, czxid).await?;
                 if write == ForeignWrite::Overwritten {
@@ -467,9 +479,8 @@ impl KeepAliveTask {
                     return Ok(write == ForeignWrite::Overwritten);
                 }
             }
-            wait_for_event(watch).await;
+            watch.mark_checked();
         }
-        Ok(false)
     }
 
     /// Reads what another client has written, and adopts an update of the owner's registration.

@@ -5,6 +5,7 @@ mod fleet;
 pub(crate) mod keep_alive;
 mod member;
 mod node;
+mod own_node_watch;
 mod ttl;
 
 pub use fleet::{Agent, Fleet, FleetEvent, FleetEvents, FleetOptions};
