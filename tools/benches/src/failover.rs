@@ -12,7 +12,7 @@ use zk_tests::{Ensemble, ServerKind};
 use crate::deployment::{Deployment, JAVA_OPTIONS_FOR_MEMORY, SESSION_AND_START_TIMEOUT};
 use crate::packet_filter::PacketFilter;
 use crate::results::{BenchmarkResults, percentile, to_millis};
-use crate::{BenchOptions, etcd};
+use crate::{BenchOptions, RUNS, etcd};
 
 /// Keeps the trials independent. Our servers double their timeout if a failover follows another one
 /// within 4 s, and a paused leader counts that time from its return (ADR 25).
@@ -57,7 +57,6 @@ fn measure_faults(
     let mut ensemble = product.prepare_ensemble(options, size);
     let filter = PacketFilter::install(&mut ensemble)?;
     ensemble.spawn_each(&ensemble.sids());
-    let trials = if size == 3 { 3 } else { 1 };
     let seconds_between_trials = match product {
         Product::ZooKeeper(ServerKind::Ours) => OUR_SECONDS_BETWEEN_TRIALS,
         Product::ZooKeeper(ServerKind::Apache) | Product::Etcd => OTHER_SECONDS_BETWEEN_TRIALS,
@@ -68,7 +67,7 @@ fn measure_faults(
         ("isolated_ms", LeaderFault::Isolated),
     ] {
         let mut gaps = Vec::new();
-        for _ in 0..options.scale_count(trials) {
+        for _ in 0..options.scale_count(RUNS) {
             // The member that has returned may cause another election.
             product.wait_for_leader(&mut ensemble)?;
             thread::sleep(options.scale_seconds(seconds_between_trials));

@@ -35,8 +35,11 @@ use crate::loop_disk::{JournaledFileSystem, LoopDisk};
 use crate::recipes::agents::Agents;
 use crate::results::BenchmarkResults;
 
+/// Single runs can differ by a factor of three, so the report shows the median of this many.
+const RUNS: usize = 3;
+
 /// Measures servers and recipes, and writes docs/benchmarks.md and the tables of README.md.
-/// This takes up to 30 minutes on an idle machine.
+/// This takes about an hour on an idle machine.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask bench")]
 struct BenchOptions {

@@ -6,6 +6,7 @@
 //! | `{PRODUCT KEY}` | one value |
 //! | `{servers KEY}`, `{stores KEY}`, `{libraries KEY}` | table cells: all values and ratios |
 //! | `{clients KEY}`, `{crates KEY}` | the same for a service's load, and for a busy mutex |
+//! | `{stacks KEY}` | the same for a service's load, with the other libraries on Apache's server |
 
 use std::fs;
 use std::path::PathBuf;
@@ -170,6 +171,10 @@ fn fill_placeholder(placeholder: &str, results: &BenchmarkResults) -> String {
         "stores" => (&["Apache", "etcd"], "zk-server"),
         "libraries" => (&["Curator", "kazoo"], "zk-recipes"),
         "clients" => (&["Curator", "zookeeper-client"], "zk-recipes"),
+        "stacks" => (
+            &["Curator-on-Apache", "zookeeper-client-on-Apache"],
+            "zk-recipes",
+        ),
         "crates" => (&["zookeeper-client"], "zk-recipes"),
         _ => (&[], product),
     };

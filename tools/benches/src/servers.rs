@@ -8,7 +8,7 @@ use zk_tests::ServerKind;
 
 use crate::deployment::{Deployment, JAVA_OPTIONS_FOR_MEMORY};
 use crate::results::{BenchmarkResults, to_mib, to_millis};
-use crate::{BenchOptions, read_output};
+use crate::{BenchOptions, RUNS, read_output};
 
 pub(crate) const READ_LOAD_ARGS: &str =
     "read --sessions=30 --in-flight=16 --value-bytes=1024 --keep";
@@ -19,36 +19,108 @@ pub(crate) const CPU_JSON_POINTER: &str = "/server/cpu_micros_per_operation";
 const WARM_UP_WINDOW_ROUNDS: usize = 3;
 /// Limits the length of the run.
 const WARM_UP_ROUNDS_MAX: usize = 12;
+/// A load is short, so it can have more runs than other measurements.
+const LOAD_RUNS: usize = 5;
+
+const PRODUCTS: [(&str, ServerKind); 2] = [
+    ("zk-server", ServerKind::Ours),
+    ("Apache", ServerKind::Apache),
+];
+
+/// A way to deploy a server, with its loads. It is one table of the report.
+struct ServerSetup<'a> {
+    name: &'a str,
+    start: fn(&BenchOptions, ServerKind) -> Result<Deployment>,
+    loads: &'a [BenchLoad<'a>],
+}
+
+/// One call of `zk bench`.
+#[derive(Clone, Copy)]
+struct BenchLoad<'a> {
+    name: &'a str,
+    arguments: &'a str,
+    seconds: u64,
+}
+
+impl<'a> BenchLoad<'a> {
+    const WRITE: Self = Self::new("write", WRITE_LOAD_ARGS, 5);
+    const READ: Self = Self::new("read", READ_LOAD_ARGS, 2);
+
+    const fn new(name: &'a str, arguments: &'a str, seconds: u64) -> Self {
+        Self {
+            name,
+            arguments,
+            seconds,
+        }
+    }
+}
 
 pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults) {
-    for (product, kind) in [
-        ("zk-server", ServerKind::Ours),
-        ("Apache", ServerKind::Apache),
-    ] {
+    for (product, kind) in (0..options.scale_count(RUNS)).flat_map(|_| PRODUCTS) {
         results.run_measurement(product, "memory", |results| {
             measure_memory(options, kind, results)
         });
-        results.run_measurement(product, "standalone", |results| {
-            let server = Deployment::start(options, kind, 1)?;
-            warm_up(options, &server, results)?;
-            measure_load(options, &server, ("write", WRITE_LOAD_ARGS, 10), results)?;
-            measure_load(options, &server, ("read", READ_LOAD_ARGS, 4), results)
-        });
-        results.run_measurement(product, "tls", |results| {
-            let server = Deployment::start_with_tls(options, kind)?;
-            warm_up(options, &server, results)?;
-            measure_load(options, &server, ("write", WRITE_LOAD_ARGS, 10), results)?;
-            measure_load(options, &server, ("read", READ_LOAD_ARGS, 4), results)?;
-            measure_load(
-                options,
-                &server,
-                ("connect", "connect --sessions=30", 10),
-                results,
-            )
-        });
-        results.run_measurement(product, "ensemble", |results| {
-            measure_ensemble(options, kind, results)
-        });
+    }
+
+    let standalone = ServerSetup {
+        name: "standalone",
+        start: |options, kind| Deployment::start(options, kind, 1),
+        loads: &[BenchLoad::WRITE, BenchLoad::READ],
+    };
+    let connect = BenchLoad::new("connect", "connect --sessions=30", 4);
+    let tls = ServerSetup {
+        name: "tls",
+        start: Deployment::start_with_tls,
+        loads: &[BenchLoad::WRITE, BenchLoad::READ, connect],
+    };
+    measure_in_turns(options, &[standalone, tls], results);
+
+    let sessions = options.scale_count(2_000) + 1;
+    let fanout = format!("fanout --sessions={sessions} --keep");
+    let ensemble = ServerSetup {
+        name: "ensemble",
+        start: |options, kind| Deployment::start(options, kind, 3),
+        loads: &[
+            BenchLoad::WRITE,
+            BenchLoad::READ,
+            BenchLoad::new("serial_write", "write --sessions=1 --in-flight=1 --keep", 2),
+            BenchLoad::new("lock", "lock --sessions=50 --keys=50 --keep", 3),
+            BenchLoad::new("fanout", &fanout, 2),
+        ],
+    };
+    measure_in_turns(options, &[ensemble], results);
+}
+
+/// Starts each setup with both products, and then gives them their loads in turns. So a slow minute
+/// of the machine changes one run of each, and not all runs of one.
+fn measure_in_turns(
+    options: &BenchOptions,
+    setups: &[ServerSetup<'_>],
+    results: &mut BenchmarkResults,
+) {
+    let mut running = Vec::new();
+    for setup in setups {
+        for (product, kind) in PRODUCTS {
+            results.run_measurement(product, setup.name, |results| {
+                let servers = (setup.start)(options, kind)?;
+                if kind == ServerKind::Apache {
+                    // The warm-up runs only the code for reads and writes.
+                    for load in setup.loads {
+                        servers.run_load(load.arguments, options.scale_seconds(load.seconds))?;
+                    }
+                }
+                warm_up(options, &servers, results)?;
+                running.push((product, setup, servers));
+                Ok(())
+            });
+        }
+    }
+    for (product, setup, servers) in (0..options.scale_count(LOAD_RUNS)).flat_map(|_| &running) {
+        for load in setup.loads {
+            results.run_measurement(product, setup.name, |results| {
+                measure_load(options, servers, load, results)
+            });
+        }
     }
 }
 
@@ -75,30 +147,9 @@ fn measure_memory(
     Ok(())
 }
 
-fn measure_ensemble(
-    options: &BenchOptions,
-    kind: ServerKind,
-    results: &mut BenchmarkResults,
-) -> Result<()> {
-    let servers = Deployment::start(options, kind, 3)?;
-    warm_up(options, &servers, results)?;
-    let sessions = options.scale_count(2_000) + 1;
-    for load in [
-        ("write", WRITE_LOAD_ARGS, 10),
-        ("read", READ_LOAD_ARGS, 4),
-        ("serial_write", "write --sessions=1 --in-flight=1 --keep", 4),
-        ("lock", "lock --sessions=50 --keys=50 --keep", 6),
-        ("fanout", &format!("fanout --sessions={sessions} --keep"), 4),
-    ] {
-        let result = measure_load(options, &servers, load, results);
-        results.record_failure(result);
-    }
-    Ok(())
-}
-
 /// Alternates writes and reads until both rates are steady. Without a JIT compiler, one round is
 /// enough.
-fn warm_up(
+pub(crate) fn warm_up(
     options: &BenchOptions,
     servers: &Deployment,
     results: &mut BenchmarkResults,
@@ -140,15 +191,10 @@ fn is_steady(rates: &[f64]) -> bool {
 fn measure_load(
     options: &BenchOptions,
     servers: &Deployment,
-    (name, arguments, seconds): (&str, &str, u64),
+    load: &BenchLoad<'_>,
     results: &mut BenchmarkResults,
 ) -> Result<()> {
-    let duration = options.scale_seconds(seconds);
-    if servers.ensemble.server_kind(1) == ServerKind::Apache && !matches!(name, "read" | "write") {
-        // The warm-up has not run the code for this load.
-        servers.run_load(arguments, duration)?;
-    }
-    let report = servers.run_load(arguments, duration)?;
+    let report = servers.run_load(load.arguments, options.scale_seconds(load.seconds))?;
     // On a busy machine, a quick load can end before its first operation.
     if options.quick && report.number_at("/operations")? == 0.0 {
         return Ok(());
@@ -160,7 +206,7 @@ fn measure_load(
         ("p99_ms", "/latency_micros/0/p99", 1e3),
     ] {
         let value = report.number_at(pointer)? / divisor;
-        results.record_value(&format!("{name}.{key}"), value);
+        results.record_value(&format!("{}.{key}", load.name), value);
     }
     Ok(())
 }

@@ -14,9 +14,9 @@ use zk_proto::Response;
 use zk_testkit::raw::{RawClient, get_data};
 use zk_tests::{ServerKind, wait_until};
 
-use crate::BenchOptions;
 use crate::deployment::{Deployment, SESSION_AND_START_TIMEOUT, to_connect_string};
 use crate::results::{BenchmarkResults, percentile, to_millis};
+use crate::{BenchOptions, RUNS};
 use agents::{AgentCommand, AgentProcess, Agents};
 use delay_proxy::DelayProxy;
 pub(crate) use rust_agent::RustAgent;
@@ -24,6 +24,12 @@ pub(crate) use rust_agent::RustAgent;
 const ROUND_TRIP_SAMPLES: usize = 500;
 
 pub(crate) fn measure_all(options: &BenchOptions, agents: &Agents, results: &mut BenchmarkResults) {
+    for _ in 0..options.scale_count(RUNS) {
+        measure_each_once(options, agents, results);
+    }
+}
+
+fn measure_each_once(options: &BenchOptions, agents: &Agents, results: &mut BenchmarkResults) {
     results.run_measurement("proxy", "recipe-round-trip", |results| {
         results.record_value("ms", to_millis(measure_round_trip(options)?));
         Ok(())

@@ -17,9 +17,9 @@ use anyhow::Result;
 use procfs::process::Process;
 use zk_tests::ServerKind;
 
-use crate::BenchOptions;
 use crate::deployment::Deployment;
 use crate::results::BenchmarkResults;
+use crate::{BenchOptions, RUNS};
 use tree::GeneratedTree;
 
 /// The longest time of a start, a synchronization or a wait for snapshots.
@@ -41,8 +41,14 @@ pub(crate) fn write_tree(options: &BenchOptions, data_dir: &Path) -> Result<()> 
     tree.write_snapshot(data_dir).map(drop)
 }
 
-/// The measurements that make the tree or the log much longer come last.
 pub(crate) fn measure_all(options: &BenchOptions, results: &mut BenchmarkResults) {
+    for _ in 0..options.scale_count(RUNS) {
+        measure_each_once(options, results);
+    }
+}
+
+/// The measurements that make the tree or the log much longer come last.
+fn measure_each_once(options: &BenchOptions, results: &mut BenchmarkResults) {
     let znodes = options.scale_count(options.znodes);
     let [ours, apache] = [
         ("zk-server", ServerKind::Ours),
