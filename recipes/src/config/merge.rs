@@ -4,10 +4,11 @@
 //! would hide a repeated key from the application's type.
 
 use std::borrow::Cow;
-use std::collections::hash_map::Entry;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::fmt;
 
+use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
@@ -39,6 +40,7 @@ enum MergedContent<'a> {
     Leaf(&'a RawValue),
 }
 
+/// The order of the table never shows, because [`sort_fields`] precedes each output.
 type MergedFields<'a> = HashMap<Cow<'a, str>, MergedValue<'a>>;
 
 /// Borrows the text of a key, unless it has an escape.
