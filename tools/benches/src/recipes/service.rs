@@ -1,5 +1,5 @@
-//! Measures the load of a service: one session and many tasks. All libraries run on `zk-server`, and
-//! the other ones also on Apache's server.
+//! Measures the load of a service: one session and many tasks. All libraries run on `zk-server`,
+//! and the other ones also on Apache's server.
 
 use std::process::Command;
 
