@@ -232,25 +232,23 @@ async fn a_late_write_of_a_replaced_node_does_not_stay() {
 async fn a_write_of_a_node_takes_one_request() {
     use_test_runtime();
     let (_server, _zk, client) = start_direct_and_proxied().await;
-    let checked = client.proxy.wait_for_request(OpCode::EXISTS);
     let node = PersistentNode::new(&client.zk, "/a", "0");
-    or_timeout(checked).await;
-    client.wait_for_replies().await;
-
-    let count_all = || {
-        let ops = [
-            OpCode::SET_DATA,
-            OpCode::EXISTS,
-            OpCode::ADD_WATCH,
-            OpCode::REMOVE_WATCHES,
-        ];
-        ops.map(|op| client.count_requests(op))
+    or_timeout(node.ready()).await.unwrap();
+    let write_ten_times = async || {
+        for number in 0..10 {
+            or_timeout(node.set(number.to_string())).await.unwrap();
+        }
+        client.wait_for_replies().await;
     };
-    for number in 1..=10 {
-        or_timeout(node.set(number.to_string())).await.unwrap();
-    }
-    client.wait_for_replies().await;
-    assert_eq!(count_all(), [10, 1, 1, 0]);
+    // The first writes overlap with the start of the watch.
+    write_ten_times().await;
+    let reads = client.count_requests(OpCode::EXISTS);
+
+    write_ten_times().await;
+    assert_eq!(client.count_requests(OpCode::SET_DATA), 20);
+    assert_eq!(client.count_requests(OpCode::EXISTS), reads);
+    assert_eq!(client.count_requests(OpCode::ADD_WATCH), 1);
+    assert_eq!(client.count_requests(OpCode::REMOVE_WATCHES), 0);
 }
 
 /// The owner receives the events of all writes together, before it knows the zxid of its own one.

@@ -405,7 +405,7 @@ impl KeepAliveTask {
         let path = self.spec.path.clone();
         let mut desired_data = self.desired_data.clone();
         let stop = self.stop.clone();
-        let mut watch = OwnNodeWatch::default();
+        let mut watch = OwnNodeWatch::start(session, &path);
         loop {
             let written = self.status.borrow().written_revision;
             let changed = desired_data.wait_for(|desired| desired.number > written);
@@ -424,6 +424,7 @@ impl KeepAliveTask {
             match session.set(&path, data).await {
                 Ok(stat) if stat.czxid == czxid => {
                     self.written_zxid = stat.mzxid;
+                    watch.mark_checked();
                     self.accepted = Some(self.attempted.clone());
                     self.publish_status();
                 }
@@ -461,10 +462,8 @@ impl KeepAliveTask {
         watch: &mut OwnNodeWatch,
     ) -> Result<bool> {
         loop {
-            let path = &self.spec.path;
-            let change = watch.wait_for_change(session, path, self.written_zxid);
-            change.await?;
-            let stat = session.exists(path).await?;
+            watch.wait_for_change(self.written_zxid).await?;
+            let stat = session.exists(&self.spec.path).await?;
             let Some(stat) = stat.filter(|stat| stat.czxid == czxid) else {
                 return Ok(false);
             };
