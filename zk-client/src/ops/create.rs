@@ -16,6 +16,7 @@ use crate::handle::Handle;
 use crate::ops::owned::OwnedNode;
 use crate::ops::parents::resolve_with_parent;
 use crate::ops::pending::{OutgoingRequest, OverloadPolicy, Pending};
+use crate::ops::txn::Txn;
 
 /// The bytes that a create can add to its path: 40 for the prefix of a protected name (`_c_`, a
 /// UUID and `-`), and one for the digit with which the client validates a sequential path.
@@ -224,6 +225,22 @@ impl Create {
         match self.prepare(None) {
             Ok(prepared) => prepared.send(self.handle, on_overload, self.timeout),
             Err(error) => Pending::failed(error),
+        }
+    }
+
+    /// With a `txn`, the create is the last operation of that transaction.
+    pub(super) fn start_owned(
+        self,
+        txn: Option<Txn>,
+        on_overload: OverloadPolicy,
+    ) -> Pending<OwnedNode> {
+        if self.is_protected() {
+            create_loop::start(self, txn, on_overload)
+        } else if self.is_ephemeral() {
+            fixed_name::start(self, txn)
+        } else {
+            let kind = ErrorKind::BadArguments("an owned znode is protected or ephemeral");
+            Pending::failed(self.not_applied_error(kind))
         }
     }
 
@@ -468,15 +485,7 @@ pub struct CreateOwned {
 
 impl CreateOwned {
     fn start(self, on_overload: OverloadPolicy) -> Pending<OwnedNode> {
-        let create = self.into_create();
-        if create.is_protected() {
-            create_loop::start(create, None, on_overload)
-        } else if create.is_ephemeral() {
-            fixed_name::start(create)
-        } else {
-            let kind = ErrorKind::BadArguments("an owned znode is protected or ephemeral");
-            Pending::failed(create.not_applied_error(kind))
-        }
+        self.into_create().start_owned(None, on_overload)
     }
 
     pub(crate) fn into_create(mut self) -> Create {

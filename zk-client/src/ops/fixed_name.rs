@@ -19,17 +19,18 @@ use super::owned::OwnedNode;
 use super::parents::{MissingParents, is_present};
 use super::pending::{OverloadPolicy, Pending};
 use super::retry::{Deadline, Retry, RetryPolicy};
-use super::txn::TxnOp;
+use super::txn::{Txn, TxnOp};
 use crate::error::{ErrorKind, Outcome, Result};
 use crate::handle::{Handle, SessionRef};
 use crate::state::State;
 
-/// Starts the first commit at once, and the others when the future is polled.
-pub(super) fn start(create: Create) -> Pending<OwnedNode> {
+/// Starts the first commit at once, and the others when the future is polled. With a `txn`, the
+/// create is the last operation of that transaction.
+pub(super) fn start(create: Create, txn: Option<Txn>) -> Pending<OwnedNode> {
     let deadline = Deadline::after(create.timeout.or(create.handle.timeout()));
-    let first_commit = spawn_commit(&create, create.handle.session());
+    let first_commit = spawn_commit(&create, txn.as_ref(), create.handle.session());
     Pending::from_future(async move {
-        let node = run_until_created(&create, first_commit);
+        let node = run_until_created(&create, txn.as_ref(), first_commit);
         let Some(node) = deadline.run_with_timeout(node).await.transpose()? else {
             let error = create.not_applied_error(ErrorKind::Timeout);
             return Err(error.with_outcome(Outcome::Unknown));
@@ -41,6 +42,7 @@ pub(super) fn start(create: Create) -> Pending<OwnedNode> {
 
 async fn run_until_created(
     create: &Create,
+    txn: Option<&Txn>,
     mut commit: JoinHandle<Result<OwnedNode>>,
 ) -> Result<OwnedNode> {
     let mut missing_parents = MissingParents::default();
@@ -56,32 +58,39 @@ async fn run_until_created(
             }
         };
         match error.kind() {
-            ErrorKind::NoNode => missing_parents.create(create, error).await?,
+            ErrorKind::NoNode if txn.is_none() => missing_parents.create(create, error).await?,
             ErrorKind::SessionEnded(_) if create.handle.pinned_session().is_none() => {}
             ErrorKind::NotReadOnly if create.handle.is_retry_enabled() => {
                 retry.back_off_after(error).await?
             }
             _ => return Err(error),
         }
-        commit = spawn_commit(create, create.handle.live_session().await?);
+        commit = spawn_commit(create, txn, create.handle.live_session().await?);
     }
 }
 
-fn spawn_commit(create: &Create, session: SessionRef) -> JoinHandle<Result<OwnedNode>> {
+fn spawn_commit(
+    create: &Create,
+    txn: Option<&Txn>,
+    session: SessionRef,
+) -> JoinHandle<Result<OwnedNode>> {
     let runtime = create.handle.session_runtime();
-    runtime.spawn(commit(create.clone(), session))
+    let txn = txn.map_or_else(|| session.txn(), Txn::clone);
+    runtime.spawn(commit(create.clone(), txn, session))
 }
 
-async fn commit(create: Create, session: SessionRef) -> Result<OwnedNode> {
+/// `txn` has the operations that precede the create.
+async fn commit(create: Create, txn: Txn, session: SessionRef) -> Result<OwnedNode> {
     let path = create.prepend_chroot(create.path.clone());
     let Some(_in_progress) = session.info().recipe_nodes.begin_create() else {
         return Err(create.not_applied_error(ErrorKind::Closed));
     };
     let locks = &session.info().fixed_name_locks;
-    let written = locks.run(&path, write_znode(&create, &session)).await;
+    let op_count = txn.len() + 1;
+    let written = locks.run(&path, write_znode(&create, txn, &session)).await;
     let (czxid, ctime_ms) = written.map_err(|error| {
         let outcome = error.outcome();
-        let error = error.without_first_ops(1).with_root(session.root());
+        let error = error.without_first_ops(op_count).with_root(session.root());
         error.for_outer_operation(OpCode::CREATE2, create.path.clone(), outcome)
     })?;
     let node = OwnedNode::with_fixed_name(session, create.path, &create.data, czxid, ctime_ms);
@@ -89,11 +98,12 @@ async fn commit(create: Create, session: SessionRef) -> Result<OwnedNode> {
 }
 
 /// Returns the zxid of the create, and its time in milliseconds since 1970.
-async fn write_znode(create: &Create, session: &SessionRef) -> Result<(Zxid, i64)> {
+async fn write_znode(create: &Create, txn: Txn, session: &SessionRef) -> Result<(Zxid, i64)> {
     let prepared = create.prepare(None)?;
     check_preconditions(create, session).await?;
 
-    let txn = session.txn().op(TxnOp(Ok(prepared.into_op())));
+    let txn = txn.with_handle(Handle::clone(session));
+    let txn = txn.op(TxnOp(Ok(prepared.into_op())));
     // This create can do without a key, so it does not guess which ancestor no library lists.
     let zk = session.with_deepest_marker_parent(session.deepest_marker_parent().unwrap_or("/"));
     let mut retry = Retry::new(&zk, create.timeout);
@@ -101,12 +111,14 @@ async fn write_znode(create: &Create, session: &SessionRef) -> Result<(Zxid, i64
         let key = applied.into_key_stat()?;
         return Ok((key.mzxid, key.mtime));
     }
-    let stat = create_without_key(create, session, &mut retry).await?;
+    let stat = create_without_key(create, &txn, session, &mut retry).await?;
     Ok((stat.czxid, stat.ctime))
 }
 
+/// The last operation of `txn` is the create.
 async fn create_without_key(
     create: &Create,
+    txn: &Txn,
     session: &SessionRef,
     retry: &mut Retry,
 ) -> Result<Stat> {
@@ -123,14 +135,26 @@ async fn create_without_key(
         |stat: &Stat| stat.ephemeral_owner == session.id().0 && Some(stat.czxid) != old_czxid;
 
     loop {
-        let prepared = create.prepare(None)?;
-        let reply = prepared.send(zk.clone(), OverloadPolicy::Wait, retry.deadline.remaining());
-        let error = match reply.await {
-            Ok(created) => return Ok(*created.stat()),
+        let timeout = retry.deadline.remaining();
+        let sent = match txn.len() {
+            1 => {
+                let reply = create
+                    .prepare(None)?
+                    .send(zk.clone(), OverloadPolicy::Wait, timeout);
+                reply.await.map(|created| *created.stat())
+            }
+            _ => {
+                let mut txn = txn.clone().with_handle(zk.clone());
+                txn.timeout = timeout;
+                commit_and_read(txn, &reader, create, is_own).await
+            }
+        };
+        let error = match sent {
+            Ok(stat) => return Ok(stat),
             Err(error) => error,
         };
         if error.outcome() == Outcome::Unknown {
-            match read_after_lost_reply(&reader, &create.path).await {
+            match read_created_node(&reader, &create.path).await {
                 Ok(Some(stat)) if is_own(&stat) => return Ok(stat),
                 Ok(_) => {}
                 Err(error) => return Err(error.with_outcome(Outcome::Unknown)),
@@ -142,8 +166,21 @@ async fn create_without_key(
     }
 }
 
+/// Servers return no Stat for a create in a transaction.
+async fn commit_and_read(
+    txn: Txn,
+    reader: &Handle,
+    create: &Create,
+    is_own: impl Fn(&Stat) -> bool,
+) -> Result<Stat> {
+    txn.await?;
+    let stat = read_created_node(reader, &create.path).await?;
+    stat.filter(is_own)
+        .ok_or_else(|| create.not_applied_error(ErrorKind::NoNode))
+}
+
 /// An owner needs the czxid of its znode. So this deletes an own znode that it may not read.
-async fn read_after_lost_reply(zk: &Handle, path: &str) -> Result<Option<Stat>> {
+async fn read_created_node(zk: &Handle, path: &str) -> Result<Option<Stat>> {
     // The present server may be behind the one that received the create.
     zk.sync(path).await?;
     match zk.exists(path).await {

@@ -11,12 +11,12 @@ use zk_proto::{
 
 use super::commit_once::AppliedTxn;
 use super::create::{Create, CreateOwned, parse_sequence_number};
+use super::impl_operation;
 use super::inherited_acl::multi_ops;
 use super::lost_results::read_lost_results;
 use super::read::{Check, Node, copy_if_small};
 use super::stat_condition::StatCondition;
 use super::write::{Delete, Set};
-use super::{create_loop, impl_operation};
 use crate::codec::IntoData;
 use crate::error::{Error, ErrorKind, Outcome, Result};
 use crate::handle::Handle;
@@ -323,10 +323,13 @@ impl Txn {
         self.op(TxnOp(Ok(MultiOp::Delete { path, version })))
     }
 
-    /// Also creates a znode that is deleted when its owner is dropped. If the reply is lost, the
-    /// client searches for this znode. If it finds the znode, the transaction was applied.
-    /// Otherwise the outcome is [unknown](Outcome::Unknown), because another client may have
-    /// deleted the znode. The znode must be sequential or [protected](Create::protected).
+    /// Also creates a znode that is deleted when its owner is dropped. Its parent must exist if it
+    /// is ephemeral with a fixed name. Any other znode must be sequential or
+    /// [protected](Create::protected).
+    ///
+    /// If the reply is lost, the client searches for a protected znode. If it finds the znode, the
+    /// transaction was applied. Otherwise the outcome is [unknown](Outcome::Unknown), because
+    /// another client may have deleted the znode.
     pub fn own(self, create: CreateOwned) -> TxnOwned {
         TxnOwned {
             timeout: self.timeout,
@@ -384,12 +387,8 @@ pub struct TxnOwned {
 impl TxnOwned {
     fn start(self, on_overload: OverloadPolicy) -> Pending<OwnedNode> {
         let mut create = self.create.into_create();
-        if !create.is_protected() {
-            let reason = "a znode in a transaction is owned only if it is protected";
-            return Pending::failed(create.not_applied_error(ErrorKind::BadArguments(reason)));
-        }
         create.timeout = self.timeout.or(create.timeout);
-        create_loop::start(create, Some(self.txn), on_overload)
+        create.start_owned(Some(self.txn), on_overload)
     }
 }
 
