@@ -141,6 +141,7 @@ use worker::SpanHook;
 /// - With `zk-server` and a backlog of jobs that take less than 40 ms, a worker also claims up to
 ///   twice its `concurrency` ahead. These jobs count as running. They go back after 100 ms without
 ///   a slot, and at a pause or a shutdown. That costs no attempt, and neither does a crash.
+///   While a handler blocks the worker's thread, the claims that were on their way stay too.
 /// - An idle worker receives about 350 bytes for each job. If there are other idle workers, it
 ///   claims the job after a random delay of up to 50 ms. With `zk-server`, a worker neither lists
 ///   nor watches a backlog, unless it skips a job that it cannot decode or write.
