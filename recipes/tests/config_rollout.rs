@@ -217,12 +217,12 @@ async fn a_change_costs_two_writes_and_wakes_no_other_instance() {
     let reader = Config::<u32>::new(&bystander.zk, "/c");
     let _first = start_instance(&reporter.zk, "a", 9);
     wait_for_reports(&store, 1).await;
-    let writes = reporter.count_requests(OpCode::SET_DATA);
+    let writes = reporter.count_requests(OpCode::MULTI);
     let store = ConfigStore::new(&zk, "/c");
     store.publish(&2).await.unwrap();
     assert_eq!(wait_for_revisions(&store).await, ["a=2"]);
-    assert!(reporter.count_requests(OpCode::SET_DATA) <= writes + 2);
-    assert_eq!(bystander.count_requests(OpCode::SET_DATA), 0);
+    assert!(reporter.count_requests(OpCode::MULTI) <= writes + 2);
+    assert_eq!(bystander.count_requests(OpCode::MULTI), 0);
 
     wait_for_condition(|| reader.current() == Some(2.into())).await;
     bystander.zk.sync("/").await.unwrap();

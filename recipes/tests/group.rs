@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use zk_client::{Acl, Client, ErrorKind, Id, Perms};
+use futures::future::join;
+use zk_client::{Acl, Client, ErrorKind, Id, Perms, WatchEvent};
 use zk_recipes::group::{FleetEvent, FleetEvents, FleetOptions, PersistentNodeOptions};
 use zk_recipes::{Error, Fleet, Group, PersistentNode, TtlNode};
 use zk_testkit::{ErrorCode, OpCode, TestServer};
@@ -46,19 +47,85 @@ async fn a_node_outlives_its_session_with_its_newest_data() {
 /// be kept alive.
 #[tokio::test]
 async fn a_node_is_kept_alive_over_many_lost_connections_in_a_row() {
-    let server = start_server().await;
-    for op in [OpCode::EXISTS, OpCode::SET_DATA] {
-        let client = ProxiedClient::connect(&server).await;
-        let losses = [(); 10].map(|()| client.proxy.drop_reply(op));
-        let node = PersistentNode::new(&client.zk, "/a", "1");
-        or_timeout(node.ready()).await.unwrap();
-        or_timeout(node.set("2")).await.unwrap();
-        for lost in losses {
-            or_timeout(lost.wait_until_triggered()).await;
+    let (_server, [client]) = start_with_proxied_clients().await;
+    let lost_reads = [(); 10].map(|()| client.proxy.drop_reply(OpCode::EXISTS));
+    let node = PersistentNode::new(&client.zk, "/a", "1");
+    or_timeout(node.ready()).await.unwrap();
+    for lost in lost_reads {
+        or_timeout(lost.wait_until_triggered()).await;
+    }
+
+    let lost_writes = [(); 10].map(|()| client.proxy.drop_reply(OpCode::MULTI));
+    or_timeout(node.set("2")).await.unwrap();
+    for lost in lost_writes {
+        or_timeout(lost.wait_until_triggered()).await;
+    }
+    or_timeout(node.set("3")).await.unwrap();
+    assert_eq!(client.zk.get("/a").await.unwrap().data, "3");
+    or_timeout(node.leave()).await.unwrap();
+}
+
+/// A gap between the delete and the create would let the old owner create its znode again.
+#[tokio::test]
+async fn a_slow_node_replaces_a_busy_one_in_one_transaction() {
+    for has_extensions in [true, false] {
+        for has_markers in [true, false] {
+            let (server, zk) = start_with_client().await;
+            zk.ensure("/dir").await.unwrap();
+            let client = match has_extensions {
+                true => ProxiedClient::connect(&server).await,
+                false => ProxiedClient::connect_without_extensions(&server).await,
+            };
+            if !has_markers {
+                let readable = [Acl::new(Perms::READ, Id::anyone())];
+                zk.set_acl("/", readable).await.unwrap();
+            }
+            let old = PersistentNode::new(&zk, "/dir/a", "old");
+            or_timeout(old.ready()).await.unwrap();
+            let mut events = zk.watch("/dir/a").data().await.unwrap();
+
+            let new = PersistentNode::new(&client.zk, "/dir/a", "new");
+            let writes = async { while old.set("old").await.is_ok() {} };
+            let (ready, ()) = or_timeout(join(new.ready(), writes)).await;
+            let czxid = ready.unwrap().czxid;
+            let end = or_timeout(old.ended()).await;
+            assert!(matches!(end, Error::Replaced { .. }), "{end}");
+            let node = zk.get("/dir/a").await.unwrap();
+            assert_eq!(node.data, "new");
+            assert_eq!([node.stat.czxid, node.stat.mzxid], [czxid; 2]);
+
+            let first_deletion = loop {
+                let event = or_timeout(events.next()).await.unwrap().unwrap();
+                if let WatchEvent::Deleted { zxid, .. } = event {
+                    break zxid;
+                }
+            };
+            assert_eq!(first_deletion, Some(czxid));
         }
-        or_timeout(node.set("3")).await.unwrap();
-        assert_eq!(client.zk.get("/a").await.unwrap().data, "3");
-        or_timeout(node.leave()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_late_write_of_a_replaced_node_changes_nothing() {
+    for is_ephemeral in [true, false] {
+        let (_server, zk, client) = start_direct_and_proxied().await;
+        let old = PersistentNode::new(&client.zk, "/a", "old");
+        or_timeout(old.ready()).await.unwrap();
+        let held_replies = client.proxy.pause_frames(zk_testkit::Direction::ToClient);
+        let successor = match is_ephemeral {
+            true => zk.create("/a", "new").ephemeral(),
+            false => zk.create("/a", "new"),
+        };
+        zk.txn().delete("/a").op(successor).await.unwrap();
+        let before = zk.get("/a").await.unwrap();
+
+        let is_sent = client.proxy.wait_for_request(OpCode::MULTI);
+        let (written, ()) = tokio::join!(or_timeout(old.set("late")), async {
+            or_timeout(is_sent).await;
+            drop(held_replies);
+        });
+        assert!(matches!(written, Err(Error::Replaced { .. })));
+        assert_eq!(zk.get("/a").await.unwrap(), before);
     }
 }
 
@@ -210,8 +277,9 @@ async fn a_ttl_node_is_renewed_after_many_lost_connections() {
 }
 
 #[tokio::test]
-async fn a_late_write_of_a_replaced_node_does_not_stay() {
-    let (_server, zk, client) = start_direct_and_proxied().await;
+async fn without_extensions_the_late_write_of_a_replaced_node_does_not_stay() {
+    let (server, zk) = start_with_client().await;
+    let client = ProxiedClient::connect_without_extensions(&server).await;
     let old = PersistentNode::new(&client.zk, "/a", "old");
     or_timeout(old.ready()).await.unwrap();
     let held_replies = client.proxy.pause_frames(zk_testkit::Direction::ToClient);
@@ -243,9 +311,10 @@ async fn a_write_of_a_node_takes_one_request() {
     // The first writes overlap with the start of the watch.
     write_ten_times().await;
     let reads = client.count_requests(OpCode::EXISTS);
+    let writes = client.count_requests(OpCode::MULTI);
 
     write_ten_times().await;
-    assert_eq!(client.count_requests(OpCode::SET_DATA), 20);
+    assert_eq!(client.count_requests(OpCode::MULTI), writes + 10);
     assert_eq!(client.count_requests(OpCode::EXISTS), reads);
     assert_eq!(client.count_requests(OpCode::ADD_WATCH), 1);
     assert_eq!(client.count_requests(OpCode::REMOVE_WATCHES), 0);

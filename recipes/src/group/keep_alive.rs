@@ -8,12 +8,14 @@
 //!   live session ─► create ─► present ── data changes ─► set ┤
 //!        ▲            │                                      └─► left (leave, drop)
 //!        │            ▼ exists already
-//!        │   of an earlier session of this client: delete it
+//!        │   of an earlier session of this client: replace it
 //!        │   of another client: replace it (newest wins), or wait until it is gone
 //!        └────────────┘
 //! ```
 //!
-//! A write names a path, and cannot check that the znode there is still the writer's own. So the
+//! One transaction replaces a znode. Otherwise its owner could create it again in between.
+//!
+//! Apache's server cannot check that the znode at a path is still the writer's own. So there the
 //! late write of a replaced owner can change its successor's znode. The writer may be dead by then,
 //! so each owner watches its znode and restores its own data. The exception is an operator's update
 //! of a service's instance: the owner adopts that data, and recreates the znode with it.
@@ -28,6 +30,7 @@ use zk_client::{ErrorKind, Handle, OwnedNode, RetryPolicy, SessionId, SessionRef
 use zk_proto::inheritance::AclRole;
 use zk_proto::path::parent_of;
 
+use super::checked_writes::{replace_node, set_node};
 use super::own_node_watch::OwnNodeWatch;
 use crate::error::{Error, Result};
 use crate::guard::held_nodes::delete_owned_node;
@@ -336,14 +339,22 @@ impl KeepAliveTask {
         let data = self.begin_write();
         let create = session.create(&self.spec.path, data);
         let create = create.ephemeral().role(self.spec.role);
-        let node = match self.spec.parents.apply(create).owned().await {
-            Ok(node) => node,
+        let create = self.spec.parents.apply(create).owned();
+        let created = match create.clone().await {
             Err(error) if error.kind() == ErrorKind::NodeExists => {
                 let resolved = self
                     .stop
                     .run_until_cancelled(self.resolve_conflict(session, error));
-                return resolved.await.unwrap_or(Ok(()));
+                let Some(czxid) = resolved.await.unwrap_or(Ok(None))? else {
+                    return Ok(());
+                };
+                replace_node(session, &self.spec.path, czxid, create).await
             }
+            created => created.map(Some),
+        };
+        let node = match created {
+            Ok(Some(node)) => node,
+            Ok(None) => return Ok(()),
             Err(error)
                 if error.kind() == ErrorKind::NoNode && self.spec.parents == ParentRule::NONE =>
             {
@@ -365,11 +376,16 @@ impl KeepAliveTask {
         Ok(())
     }
 
-    /// Handles another znode at the same path. The next create shows the result.
-    async fn resolve_conflict(&self, session: &SessionRef, error: zk_client::Error) -> Result<()> {
+    /// Handles another znode at the same path. Returns its czxid if this task may replace it, and
+    /// `None` if the path may be free again.
+    async fn resolve_conflict(
+        &self,
+        session: &SessionRef,
+        error: zk_client::Error,
+    ) -> Result<Option<Zxid>> {
         let path = self.spec.path.clone();
         let (Some(stat), watch) = session.exists(&path).watched().await? else {
-            return Ok(());
+            return Ok(None);
         };
 
         if self.spec.on_conflict == ConflictPolicy::ReplaceInstance
@@ -382,7 +398,7 @@ impl KeepAliveTask {
         let is_first = self.first_czxid.is_none();
         let is_own = self.own_sessions.contains(&owner) || (is_first && owner == session.id());
         if is_own {
-            return delete_unless_newer(session, &path, stat.czxid).await;
+            return Ok(Some(stat.czxid));
         }
 
         match self.spec.on_conflict {
@@ -390,14 +406,14 @@ impl KeepAliveTask {
                 info!(path, %owner, "waiting until the znode of another client is gone");
                 self.publish_status();
                 wait_for_event(watch).await;
-                return Ok(());
+                return Ok(None);
             }
             _ if !is_first => return Err(Error::Replaced { path }),
             // Never delete a persistent znode: no owner would recreate it.
             _ if owner.0 == 0 => return Err(error.into()),
             _ => info!(path, %owner, "replacing another client's znode"),
         }
-        delete_unless_newer(session, &path, stat.czxid).await
+        Ok(Some(stat.czxid))
     }
 
     /// Writes the owner's data to the znode until the znode is gone or the owner leaves.
@@ -421,14 +437,15 @@ impl KeepAliveTask {
             }
 
             let data = self.begin_write();
-            match session.set(&path, data).await {
-                Ok(stat) if stat.czxid == czxid => {
+            match set_node(session, &path, czxid, data).await {
+                Ok(None) => break,
+                Ok(Some(stat)) if stat.czxid == czxid => {
                     self.written_zxid = stat.mzxid;
                     watch.mark_checked();
                     self.accepted = Some(self.attempted.clone());
                     self.publish_status();
                 }
-                Ok(stat) => {
+                Ok(Some(stat)) => {
                     // This write has changed the znode of a successor. If that is a Curator client,
                     // it does not restore its data, but it does recreate a deleted znode. So delete
                     // the znode.
@@ -437,13 +454,12 @@ impl KeepAliveTask {
                     }
                     return Err(Error::Replaced { path: path.clone() });
                 }
-                Err(error) if error.kind() == ErrorKind::NoNode => break,
                 Err(error) => {
                     let found = session.exists(&path).await;
                     if found == Ok(None) {
                         break;
                     }
-                    return Err(error.into());
+                    return Err(error);
                 }
             }
         }

@@ -1,5 +1,6 @@
 //! Members of a group, and other znodes that exist as long as their owner.
 
+mod checked_writes;
 pub(crate) mod exit_log;
 mod fleet;
 pub(crate) mod keep_alive;

@@ -48,9 +48,11 @@ options! {
 /// newest data. A lost connection changes nothing until the session expires. If you drop this
 /// value, the client deletes the znode in the background.
 ///
-/// If another client overwrites the data, the owner writes its own data again. So the late write of
-/// a replaced process is visible only for a moment, even if that process has crashed since. Only a
-/// registered instance of a service accepts [changes from other clients](crate::Registry::update).
+/// If another client overwrites the data, the owner writes its own data again. Only a registered
+/// instance of a service accepts [changes from other clients](crate::Registry::update).
+///
+/// `zk-server` refuses the late write of a replaced process. Apache's server applies it to the new
+/// znode. The process then deletes that znode if it is ephemeral, so that its owner restores it.
 ///
 /// A persistent znode is never replaced. [`ready`](Self::ready) reports `NodeExists` instead.
 ///
