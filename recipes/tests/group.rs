@@ -12,8 +12,7 @@ use zk_testkit::{ErrorCode, OpCode, TestServer};
 use crate::common::clock::{skip_time, start_server_on_real_clock};
 use crate::common::{
     ProxiedClient, SHORT_SESSION_TIMEOUT, connect_to, next_session, or_timeout,
-    start_direct_and_proxied, start_server, start_with_client, start_with_proxied_clients,
-    use_test_runtime,
+    start_direct_and_proxied, start_with_client, start_with_proxied_clients, use_test_runtime,
 };
 
 async fn wait_for_node(zk: &Client, path: &str, data: &str) {
