@@ -105,6 +105,28 @@ async fn a_slow_node_replaces_a_busy_one_in_one_transaction() {
 }
 
 #[tokio::test]
+async fn a_node_that_leaves_during_its_replacement_keeps_its_successor() {
+    let (_server, zk, client) = start_direct_and_proxied().await;
+    let old = PersistentNode::new(&client.zk, "/a", "old");
+    for data in ["1", "2", "3"] {
+        or_timeout(old.set(data)).await.unwrap();
+    }
+    let held_replies = client.proxy.pause_frames(zk_testkit::Direction::ToClient);
+    let is_read = client.proxy.wait_for_request(OpCode::EXISTS);
+    let (left, ()) = tokio::join!(or_timeout(old.leave()), async {
+        or_timeout(is_read).await;
+        // This later request of the session proves that the server has answered the read.
+        let _reply = client.zk.create("/read", "yes").submit();
+        wait_for_node(&zk, "/read", "yes").await;
+        let successor = zk.create("/a", "new").ephemeral();
+        zk.txn().delete("/a").op(successor).await.unwrap();
+        drop(held_replies);
+    });
+    left.unwrap();
+    assert_eq!(zk.get("/a").await.unwrap().data, "new");
+}
+
+#[tokio::test]
 async fn the_late_write_of_a_replaced_node_changes_nothing() {
     for is_ephemeral in [true, false] {
         let (_server, zk, client) = start_direct_and_proxied().await;

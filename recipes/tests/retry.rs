@@ -50,7 +50,7 @@ async fn a_persistent_node_pauses_after_temporary_errors() {
         expect_retry_pauses(&client, faults, present).await;
     };
     tokio::join!(
-        create_node("/taken", timeout_faults(OpCode::DELETE)),
+        create_node("/taken", timeout_faults(OpCode::MULTI)),
         create_node("/free", (45, OpCode::CREATE2, ErrorCode::THROTTLED_OP))
     );
 }

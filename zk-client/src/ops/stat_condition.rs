@@ -25,7 +25,7 @@ impl StatCondition {
     }
 
     /// The Stat of the request. The server ignores each field that is −1.
-    pub(super) fn to_stat(self) -> Stat {
+    pub(crate) fn to_stat(self) -> Stat {
         let any = Stat {
             czxid: Zxid(-1),
             mzxid: Zxid(-1),

@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use zk_proto::path::{join, parent_of};
-use zk_proto::{ErrorCode, OpCode, Request, Response, Zxid};
+use zk_proto::{ErrorCode, ExtendedOp, MultiOp, MultiResult, OpCode, Request, Response, Zxid};
 
 use super::connection::{PendingRequest, RequestOrigin};
 use super::{ANY_VERSION, ConnectionPhase, Reply, Session};
 use crate::error::{Error, ErrorKind, Outcome, Result};
+use crate::ops::stat_condition::StatCondition;
 use crate::state::SessionEnd;
 
 /// The maximal number of deletions in progress.
@@ -30,8 +31,8 @@ pub(crate) enum CleanupTarget {
     /// first, so that the server knows all of them.
     Prefix(String),
     /// The znode at this path, if it still has this czxid. An operator may have deleted it, and
-    /// another client may have taken the name. A delete cannot check a czxid, so a replacement
-    /// between the check and the delete goes unnoticed.
+    /// another client may have taken the name. Apache's server cannot check a czxid in a
+    /// transaction, so there a replacement between the read and the delete goes unnoticed.
     FixedName { path: String, czxid: Zxid },
 }
 
@@ -103,7 +104,7 @@ impl<T> NodeCleanup<T> {
     }
 
     /// The deletes that follow from a reply.
-    fn next_requests(&self, response: Response) -> Vec<Request> {
+    fn next_requests(&self, response: Response, lacks_extensions: bool) -> Vec<Request> {
         let has_prefix = |path: &String| {
             let nearest = self.prefixes.range::<String, _>(..=path).next_back();
             nearest.is_some_and(|prefix| path.starts_with(prefix))
@@ -118,7 +119,10 @@ impl<T> NodeCleanup<T> {
             (CleanupTarget::FixedName { path, czxid }, Response::Stat(stat))
                 if stat.czxid == *czxid =>
             {
-                vec![delete_request(path.clone())]
+                vec![match lacks_extensions {
+                    true => delete_request(path.clone()),
+                    false => checked_delete_request(path, *czxid),
+                }]
             }
             _ => Vec::new(),
         }
@@ -254,15 +258,17 @@ impl<T> Session<T> {
         request_id: CleanupRequestId,
         result: Result<Response, ErrorCode>,
     ) {
+        let lacks_extensions = self.lacks_extensions();
         let Some(cleanup) = self.cleanups.by_id.get_mut(&request_id.id) else {
             return;
         };
         if cleanup.try_number != request_id.try_number {
             return;
         }
-        let requests = match result {
-            Ok(response) => cleanup.next_requests(response),
-            Err(ErrorCode::NO_NODE) => Vec::new(),
+        let requests = match result.and_then(reject_failed_multi) {
+            Ok(response) => cleanup.next_requests(response, lacks_extensions),
+            // Only the check of a czxid has a version.
+            Err(ErrorCode::NO_NODE | ErrorCode::BAD_VERSION) => Vec::new(),
             Err(code) => return self.on_cleanup_refused(now, request_id.id, code),
         };
         cleanup.requests_in_flight -= 1;
@@ -397,6 +403,33 @@ impl<T> Session<T> {
             self.finish_cleanup(cleanup, Err(kind));
         }
     }
+}
+
+/// Returns the error of the operation that has failed, if the reply is that of a failed multi.
+fn reject_failed_multi(response: Response) -> Result<Response, ErrorCode> {
+    if let Response::Multi(results) = &response {
+        for result in results {
+            if let MultiResult::Error(code) = *result
+                && code != ErrorCode::OK
+            {
+                return Err(code);
+            }
+        }
+    }
+    Ok(response)
+}
+
+fn checked_delete_request(path: &str, czxid: Zxid) -> Request {
+    let check = ExtendedOp::CheckStat {
+        path: path.to_owned(),
+        version: ANY_VERSION,
+        stat: StatCondition::Czxid(czxid).to_stat(),
+    };
+    let delete = MultiOp::Delete {
+        path: path.to_owned(),
+        version: ANY_VERSION,
+    };
+    Request::Multi(vec![check.into(), delete])
 }
 
 fn delete_request(path: String) -> Request {
