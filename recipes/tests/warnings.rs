@@ -127,29 +127,37 @@ async fn a_ttl_node_that_expires_during_its_renewal_does_not_warn() {
 
 #[tokio::test]
 async fn a_long_wait_for_a_lock_names_its_holder_once() {
-    for is_own in [false, true] {
-        let server = start_server_on_real_clock().await;
-        let [waiter, other] = ProxiedClient::connect_many(&server).await;
-        let holder = if is_own { &waiter } else { &other };
-        let _guard = holder.lock().await;
-        let log = WarningLog::start();
-        let _waiting = waiter.enqueue_for_lock().await;
-        // A candidate waits for as long as its leader lives.
-        let latch = LeaderLatch::new(&waiter.zk, "/election", "a");
-        let _leader = latch.campaign().await.unwrap();
-        let mut campaign = Box::pin(latch.campaign());
-        assert!(run_until_blocked(&waiter.zk, &mut campaign).await.is_none());
+    expect_one_warning_with_the_holder(false).await;
+}
 
-        for (seconds, count) in [(40, 0), (25, 1), (120, 1)] {
-            skip_time(Duration::from_secs(seconds));
-            assert!(run_until_blocked(&waiter.zk, &mut campaign).await.is_none());
-            assert_eq!(log.read().lines().count(), count, "{}", log.read());
-        }
-        let text = log.read();
-        assert!(
-            text.contains(&format!(" pid {}", std::process::id())),
-            "{text}"
-        );
-        assert_eq!(text.contains("this client holds it"), is_own, "{text}");
+#[tokio::test]
+async fn a_long_wait_for_an_own_lock_says_so_once() {
+    expect_one_warning_with_the_holder(true).await;
+}
+
+/// Each call needs its own runtime, because the clients of an earlier one warn about their server.
+async fn expect_one_warning_with_the_holder(is_own: bool) {
+    let server = start_server_on_real_clock().await;
+    let [waiter, other] = ProxiedClient::connect_many(&server).await;
+    let holder = if is_own { &waiter } else { &other };
+    let _guard = holder.lock().await;
+    let log = WarningLog::start();
+    let _waiting = waiter.enqueue_for_lock().await;
+    // A candidate waits for as long as its leader lives.
+    let latch = LeaderLatch::new(&waiter.zk, "/election", "a");
+    let _leader = latch.campaign().await.unwrap();
+    let mut campaign = Box::pin(latch.campaign());
+    assert!(run_until_blocked(&waiter.zk, &mut campaign).await.is_none());
+
+    for (seconds, count) in [(40, 0), (25, 1), (120, 1)] {
+        skip_time(Duration::from_secs(seconds));
+        assert!(run_until_blocked(&waiter.zk, &mut campaign).await.is_none());
+        assert_eq!(log.read().lines().count(), count, "{}", log.read());
     }
+    let text = log.read();
+    assert!(
+        text.contains(&format!(" pid {}", std::process::id())),
+        "{text}"
+    );
+    assert_eq!(text.contains("this client holds it"), is_own, "{text}");
 }
