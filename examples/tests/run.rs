@@ -232,10 +232,14 @@ async fn a_table_distinguishes_crashed_agents_from_stopped_ones() {
 async fn an_agent_stops_during_an_outage() {
     let server = TestServer::start().await.unwrap();
     let proxy = server.proxy().await.unwrap();
-    let reports = proxy.wait_for_request(OpCode::SET_DATA);
+    let has_joined = proxy.wait_for_request(OpCode::ADD_WATCH);
     let args = [&proxy.connect_string(), "agent", "host-1"];
     let (mut child, _lines) = start_example(env!("CARGO_BIN_EXE_cluster_management"), &args);
-    reports.await;
+    let reports = async {
+        has_joined.await;
+        proxy.wait_for_request(OpCode::MULTI).await;
+    };
+    tokio::time::timeout(WAIT_TIMEOUT, reports).await.unwrap();
     let _outage = proxy.refuse_connections();
     proxy.cut_connections();
     // The next report begins in this time, and waits for a connection.
