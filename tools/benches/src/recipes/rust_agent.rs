@@ -48,7 +48,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use futures::future::try_join_all;
 use zk_client::{Client, ErrorKind};
-use zk_recipes::config::ConfigOptions;
+use zk_recipes::config::{ConfigOptions, ConfigStoreOptions};
 use zk_recipes::{Config, ConfigStore, DoubleBarrier, LeaderLatch, Mutex, TreeCache};
 
 use crate::client_loops::ClientLoops;
@@ -252,7 +252,9 @@ impl RustAgent {
 
     async fn measure_rollout(&self) -> anyhow::Result<()> {
         const INSTANCES: usize = 1000;
-        let store = ConfigStore::new(&self.connect_client().await?, &*self.path);
+        // By default, each wait includes two seconds in which the instances only survive.
+        let options = ConfigStoreOptions::default().min_ready(Duration::ZERO);
+        let store = ConfigStore::with_options(&self.connect_client().await?, &*self.path, options);
         store.publish(&0_u64).await?;
         let clients = self.connect_clients(INSTANCES).await?;
         let mut instances = Vec::from_iter(clients.iter().map(|zk| {
