@@ -5,6 +5,7 @@
 //! third only ends the terms of guards, so that neither can delay it. The first guard also starts a
 //! thread that notices when a suspended machine resumes (`driver/clock.rs`).
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, mpsc};
 use std::time::Duration;
 
@@ -13,6 +14,15 @@ use futures::stream::FuturesUnordered;
 use tokio::runtime::{Builder, Handle};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+
+/// The advice for a client whose task can no longer run.
+pub(crate) const FORK_HINT: &str = "this process is the child of a fork, which lacks the threads \
+    of zk-client: fork before you create the first client";
+pub(crate) const ENDED_RUNTIME_HINT: &str = "the runtime of the client has ended, as that of a \
+    test does with the test: create a client for each runtime";
+
+/// Whether this process was forked after the threads of the library had started.
+static IS_CHILD_OF_FORK: AtomicBool = AtomicBool::new(false);
 
 #[derive(Debug, Clone)]
 pub(crate) struct BackgroundRuntimes {
@@ -40,6 +50,8 @@ impl BackgroundRuntimes {
                 is_shared: true,
             };
             register_exit_handler();
+            #[cfg(unix)]
+            register_fork_handler();
             runtimes
         });
         &SHARED
@@ -55,6 +67,11 @@ impl BackgroundRuntimes {
             exit_tasks: TaskTracker::new(),
             is_shared: false,
         }
+    }
+
+    /// Whether the threads have stayed in the parent of this process.
+    pub(crate) fn is_lost_by_fork(&self) -> bool {
+        self.is_shared && IS_CHILD_OF_FORK.load(Ordering::Relaxed)
     }
 }
 
@@ -79,10 +96,25 @@ fn register_exit_handler() {
     assert_eq!(status, 0, "the system can register an exit handler");
 }
 
+#[cfg(unix)]
+#[expect(unsafe_code, reason = "the standard library has no fork handlers")]
+fn register_fork_handler() {
+    extern "C" fn mark_child() {
+        IS_CHILD_OF_FORK.store(true, Ordering::Relaxed);
+    }
+    // SAFETY: `pthread_atfork` only stores the pointer. The function only writes an atomic value,
+    // which the child of a process with threads may do.
+    let status = unsafe { libc::pthread_atfork(None, None, Some(mark_child)) };
+    assert_eq!(status, 0, "the system can register a fork handler");
+}
+
 /// Runs when the process exits. The tasks of dropped recipes end first, because their leases would
 /// keep the sessions open.
 extern "C" fn close_sessions() {
     let runtimes = BackgroundRuntimes::shared();
+    if runtimes.is_lost_by_fork() {
+        return;
+    }
     run_during_exit(&runtimes.recipes, yield_to_ready_tasks());
     runtimes.exit.cancel();
     runtimes.exit_tasks.close();

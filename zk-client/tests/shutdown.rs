@@ -36,8 +36,26 @@ async fn the_end_of_the_runtime_closes_the_session_and_ends_all_waits() {
     assert_eq!(zk.session().ended().await, SessionEnd::Closed);
     assert_eq!(states.next().await.unwrap().to, State::Closed);
     events.next().await.unwrap().unwrap_err();
-    assert_eq!(zk.get("/").await.unwrap_err().kind(), ErrorKind::Closed);
+    let read = zk.get("/").await.unwrap_err();
+    let create = zk.create("/a", "").ephemeral().await.unwrap_err();
+    for error in [read, create, zk.live_session().await.unwrap_err()] {
+        assert_eq!(error.kind(), ErrorKind::Closed);
+        let text = error.to_string();
+        assert!(text.contains("the runtime of the client"), "{text}");
+    }
     server.expect_no_sessions().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_client_that_was_closed_before_the_end_of_its_runtime_does_not_name_the_runtime() {
+    let server = TestServer::start().await.unwrap();
+    let work = async |zk: Client| {
+        let _report = zk.close(Duration::MAX).await;
+        zk
+    };
+    let zk = run_and_shut_down(&server, work).await;
+    let error = zk.get("/").await.unwrap_err();
+    assert_eq!(error.to_string(), r#"getData "/": the client is closed"#);
 }
 
 #[tokio::test]

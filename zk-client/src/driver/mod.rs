@@ -22,6 +22,7 @@ pub(crate) mod state_stream;
 use std::io;
 use std::ops::Range;
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -89,6 +90,8 @@ pub(crate) struct DriverChannels {
     pub(crate) deferred_close: Weak<DeferredClose>,
     pub(crate) final_tasks: FinalTasks,
     pub(crate) last_outage: watch::Receiver<Option<Range<Instant>>>,
+    /// Whether the runtime has dropped the task before the client was closed.
+    pub(crate) has_lost_runtime: Arc<AtomicBool>,
 }
 
 /// Starts the task of a client. The task ends when the session has stopped, after
@@ -131,6 +134,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
     let deferred_close = Arc::new(DeferredClose::new(settings.runtimes.is_shared));
     let weak_close = Arc::downgrade(&deferred_close);
     let final_tasks = FinalTasks::default();
+    let has_lost_runtime = Arc::default();
 
     let driver = Driver {
         inbox: CommandReceiver(inbox),
@@ -160,6 +164,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         first_session: Some(first_out),
         last_connect_error: failure_out,
         last_outage: outage_out,
+        has_lost_runtime: Arc::clone(&has_lost_runtime),
         outage_start: Instant::now(),
         final_tasks: final_tasks.clone(),
         pending_closes: FuturesUnordered::new(),
@@ -182,6 +187,7 @@ pub(crate) fn start(settings: ValidatedConfig) -> DriverChannels {
         deferred_close: weak_close,
         final_tasks,
         last_outage,
+        has_lost_runtime,
     }
 }
 
@@ -232,6 +238,7 @@ struct Driver {
     first_session: Option<oneshot::Sender<Result<(), ErrorKind>>>,
     last_connect_error: watch::Sender<String>,
     last_outage: watch::Sender<Option<Range<Instant>>>,
+    has_lost_runtime: Arc<AtomicBool>,
 
     // The callers that wait until the client has stopped.
     close_waiters: Vec<oneshot::Sender<CloseReport>>,
@@ -243,11 +250,16 @@ impl Drop for Driver {
     /// this informs everyone who still waits. The receivers of replies notice that their channel
     /// was closed.
     fn drop(&mut self) {
+        let is_closed = *self.state.borrow() == State::Closed;
+        let has_lost_runtime = !is_closed && !std::thread::panicking();
+        self.has_lost_runtime
+            .store(has_lost_runtime, Ordering::Relaxed);
+
         let end = SessionEnd::Closed;
         if let Some(session_info) = self.session_info.take() {
             session_info.mark_ended(end, self.now());
         }
-        if *self.state.borrow() != State::Closed {
+        if !is_closed {
             self.change_state(State::Closed);
         }
         for event_sender in std::mem::take(&mut self.event_senders).into_values() {

@@ -16,7 +16,7 @@ use crate::net::problem_log::ProblemLog;
 use crate::net::resolve::{Resolve, SystemResolver};
 use crate::net::transport::Connect;
 use crate::random::RandomSource;
-use crate::runtimes::BackgroundRuntimes;
+use crate::runtimes::{BackgroundRuntimes, FORK_HINT};
 use crate::session::token::SessionToken;
 
 /// Builds a [`Client`]. Each field of [`ClientConfig`] has a method of the same name.
@@ -306,6 +306,7 @@ impl ClientBuilder {
     ///   certificate
     /// - [`ErrorKind::AuthFailed`] if the servers keep refusing the login or an identity
     /// - [`ErrorKind::SessionEnded`] if the session to resume has ended
+    /// - [`ErrorKind::Closed`] if the process was forked after it had created a client
     ///
     /// # Cancel safety
     /// If you drop the future, the client closes its session.
@@ -359,6 +360,12 @@ impl ClientBuilder {
         let config = self.config;
         let servers = config.servers.parse()?;
         check_ranges(&config).map_err(ErrorKind::BadArguments)?;
+        let runtimes = self
+            .runtimes
+            .unwrap_or_else(|| BackgroundRuntimes::shared().clone());
+        if runtimes.is_lost_by_fork() {
+            return Err(ErrorKind::Closed);
+        }
         #[cfg(feature = "sasl")]
         if let Some(login) = &config.sasl {
             crate::net::login::check_login(login)?;
@@ -389,9 +396,7 @@ impl ClientBuilder {
             default_acl: self.default_acl,
             resume: self.resume,
             dialer,
-            runtimes: self
-                .runtimes
-                .unwrap_or_else(|| BackgroundRuntimes::shared().clone()),
+            runtimes,
         })
     }
 }
@@ -410,7 +415,13 @@ impl ClientBuilder {
 }
 
 fn to_connect_error(kind: ErrorKind) -> Error {
-    Error::not_applied(OpCode::CREATE_SESSION, None, kind)
+    let error = Error::not_applied(OpCode::CREATE_SESSION, None, kind);
+    // Only a fork closes a client before its start.
+    if error.is_closed() {
+        error.with_hint(FORK_HINT)
+    } else {
+        error
+    }
 }
 
 /// The error names the first setting that is out of its range.

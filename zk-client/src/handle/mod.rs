@@ -7,7 +7,7 @@ mod recipe_support;
 
 use std::fmt;
 use std::ops::{Deref, Range};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ use crate::ops::logins::KnownLogins;
 use crate::ops::retry::RetryPolicy;
 use crate::ops::write_turns::TurnQueues;
 use crate::random::RandomSource;
-use crate::runtimes::BackgroundRuntimes;
+use crate::runtimes::{BackgroundRuntimes, ENDED_RUNTIME_HINT, FORK_HINT};
 use crate::session::WatcherId;
 use crate::session::token::SessionToken;
 use crate::state::{CloseReport, SessionEnd, State};
@@ -63,6 +63,7 @@ pub(crate) struct SharedClientState {
     deferred_close: Weak<DeferredClose>,
     final_tasks: FinalTasks,
     last_outage: watch::Receiver<Option<Range<Instant>>>,
+    has_lost_runtime: Arc<AtomicBool>,
     pub(crate) marker_directory: String,
     /// The servers with which the client has started.
     pub(crate) configured_servers: Vec<String>,
@@ -137,8 +138,24 @@ impl Handle {
     /// Sends a command to the client's task. If the task has ended, the command is answered with an
     /// error.
     pub(crate) fn send(&self, command: DriverCommand) {
-        if let Err(unsent) = self.0.shared.commands.send(command) {
+        if self.0.shared.runtimes.is_lost_by_fork() {
+            command.fail_as_closed();
+        } else if let Err(unsent) = self.0.shared.commands.send(command) {
             unsent.0.fail_as_closed();
+        }
+    }
+
+    /// Adds the cause to the error of a client that has ended without a call of `close`.
+    pub(crate) fn explain_if_closed(&self, error: Error) -> Error {
+        let shared = &self.0.shared;
+        if !error.is_closed() {
+            error
+        } else if shared.runtimes.is_lost_by_fork() {
+            error.with_hint(FORK_HINT)
+        } else if shared.has_lost_runtime.load(Ordering::Relaxed) {
+            error.with_hint(ENDED_RUNTIME_HINT)
+        } else {
+            error
         }
     }
 
@@ -304,7 +321,10 @@ impl Handle {
             let Some(end) = session.end() else {
                 return Ok(session);
             };
-            let refuse = |kind| Err(Error::not_applied(OpCode::CREATE_SESSION, None, kind));
+            let refuse = |kind| {
+                let error = Error::not_applied(OpCode::CREATE_SESSION, None, kind);
+                Err(self.explain_if_closed(error))
+            };
             match end {
                 _ if self.0.pinned_session.is_some() => {
                     return refuse(ErrorKind::SessionEnded(end));
@@ -429,8 +449,8 @@ impl fmt::Debug for Handle {
 /// exit of the process put these back first. The exit waits at most a second for the servers. If
 /// the time runs out, the client logs a warning, and those items can be lost.
 ///
-/// The child of a `fork` lacks the threads of the library. So fork before you create the first
-/// client, or call `exec` in the child.
+/// The child of a `fork` lacks the threads of the library, so its clients fail with
+/// [`ErrorKind::Closed`]. Fork before you create the first client, or call `exec` in the child.
 #[derive(Clone, Debug)]
 pub struct Client {
     handle: Handle,
@@ -496,6 +516,7 @@ impl Client {
             deferred_close: channels.deferred_close,
             final_tasks: channels.final_tasks,
             last_outage: channels.last_outage,
+            has_lost_runtime: channels.has_lost_runtime,
             marker_directory,
             configured_servers,
             listings: SharedListings::default(),

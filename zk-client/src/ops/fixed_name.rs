@@ -54,7 +54,8 @@ async fn run_until_created(
             // The client's runtime has shut down.
             Err(_) => {
                 let error = create.not_applied_error(ErrorKind::Closed);
-                return Err(error.with_outcome(Outcome::Unknown));
+                let error = error.with_outcome(Outcome::Unknown);
+                return Err(create.handle.explain_if_closed(error));
             }
         };
         match error.kind() {

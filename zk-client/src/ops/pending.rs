@@ -159,10 +159,13 @@ fn convert_reply<T>(
         }
         Ok(Err(error)) => {
             let error = error.map_path(|path| handle.strip_chroot(path));
-            Err(error.with_root(handle.root()))
+            Err(handle.explain_if_closed(error.with_root(handle.root())))
         }
         // The task ends without an answer only if its runtime is shut down.
-        Err(_) => Err(Error::new(op, None, ErrorKind::Closed, Outcome::Unknown)),
+        Err(_) => {
+            let error = Error::new(op, None, ErrorKind::Closed, Outcome::Unknown);
+            Err(handle.explain_if_closed(error))
+        }
     }
 }
 
