@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use zk_proto::{CreateMode, ErrorCode, Request, Response};
 use zk_testkit::raw::{self, AsyncRawClient};
-use zk_testkit::{Error, TestServer};
+use zk_testkit::{Ensemble, Error, TestServer};
 
 async fn create_node(client: &mut AsyncRawClient, path: &str, mode: CreateMode) {
     client.call_ok(raw::create(path, None, mode)).await.unwrap();
@@ -89,5 +89,25 @@ async fn a_session_expires_although_its_client_resumes_it() {
         let session = zk.session();
         server.expire_session(session.id()).await.unwrap();
         session.ended().await;
+    }
+}
+
+/// Each test has its own runtime, which ends with it.
+fn run_as_own_test<T>(test: impl Future<Output = T>) -> T {
+    tokio::runtime::Runtime::new().unwrap().block_on(test)
+}
+
+#[test]
+fn a_server_and_an_ensemble_outlive_the_test_that_has_started_them() {
+    let mut server = run_as_own_test(TestServer::start()).unwrap();
+    let ensemble = run_as_own_test(Ensemble::start(3)).unwrap();
+    for path in ["/first", "/second"] {
+        run_as_own_test(async {
+            for zk in [server.client().await, ensemble.client().await] {
+                zk.unwrap().create(path, "").await.unwrap();
+            }
+            server.stop().await.unwrap();
+            server.resume().await.unwrap();
+        });
     }
 }

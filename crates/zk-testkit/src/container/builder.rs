@@ -1,7 +1,8 @@
 //! Settings of an ensemble in containers.
 
 use super::image::{DEFAULT_NAME, DEFAULT_TAG};
-use super::{Ensemble, Error};
+use super::owner::OwnerId;
+use super::{Ensemble, Error, SharedEnsemble};
 
 /// The super user that lets all clients change the members.
 pub(super) const SUPER_LOGIN: &str = "super:test";
@@ -9,7 +10,7 @@ const SUPER_DIGEST_LINE: &str =
     "DigestAuthenticationProvider.superDigest=super:D/InIHSb7yEEbrWz8b9l71RjZJU=";
 
 /// The settings of an [`Ensemble`]. Made by [`Ensemble::builder`].
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Hash)]
 pub struct Builder {
     pub(super) server_count: u8,
     pub(super) image: ImageName,
@@ -81,7 +82,29 @@ impl Builder {
     /// # Cancel safety
     /// Dropping the future removes the containers. That blocks for a few seconds.
     pub async fn start(self) -> Result<Ensemble, Error> {
-        Ensemble::start(self).await
+        Ensemble::start(self, OwnerId::random()).await
+    }
+
+    /// Creates a new root on the ensemble that all tests with these settings share, also across
+    /// processes. The first test starts it, and it is removed about 10 s after the last process
+    /// that has used it. Its servers delete empty containers at once, and not after a minute.
+    ///
+    /// # Errors
+    /// As [`start`](Self::start), and [`Error::Io`].
+    ///
+    /// # Cancel safety
+    /// As [`start`](Self::start). The next test then starts the ensemble.
+    pub async fn start_shared(self) -> Result<SharedEnsemble, Error> {
+        SharedEnsemble::start(self, "test").await
+    }
+
+    /// Adds flags before those of the test, which so take precedence.
+    pub(super) fn with_jvm_flags(self, flags: &str) -> Self {
+        const NAME: &str = "SERVER_JVMFLAGS";
+        let own_flags = self.env.iter().find(|(name, _)| name == NAME);
+        let own_flags = own_flags.map_or("", |(_, value)| value);
+        let value = format!("{flags} {own_flags}");
+        self.env(NAME, &value)
     }
 
     pub(super) fn opens_reconfig(&self) -> bool {
@@ -105,7 +128,7 @@ impl Builder {
     }
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Hash)]
 pub(super) struct ImageName {
     pub(super) name: String,
     pub(super) tag: String,

@@ -14,6 +14,7 @@ use zk_client::{Acl, Client, RetryPolicy};
 use super::builder::{ImageName, SUPER_LOGIN};
 use super::engine::EngineHost;
 use super::network::Network;
+use super::owner::{OwnerId, remove_container};
 use super::{Builder, Container, ENSEMBLE_LABEL, Error, POLL_INTERVAL, ZooKeeper};
 use crate::ReservedPort;
 use crate::raw::{AsyncRawClient, send_four_letter_word_async};
@@ -48,8 +49,8 @@ impl Ensemble {
         Builder::default()
     }
 
-    pub(super) async fn start(settings: Builder) -> Result<Self, Error> {
-        let network = Network::create(settings.tools_image.clone()).await?;
+    pub(super) async fn start(settings: Builder, owner: OwnerId) -> Result<Self, Error> {
+        let network = Network::create(owner, settings.tools_image.clone()).await?;
         let mut ensemble = Self {
             engine_host: EngineHost::detect(&settings.image, &network).await?,
             network: Arc::new(network),
@@ -271,6 +272,7 @@ impl Ensemble {
         let new = self
             .start_server(id, port, &ids, &image, Some(old.id()))
             .await?;
+        self.remove_server(id);
         self.servers.insert(id, new);
         Ok(())
     }
@@ -308,7 +310,9 @@ impl Ensemble {
 
     /// Removes a server with its data. Remove it from the members first.
     pub fn remove_server(&mut self, id: u8) {
-        self.servers.remove(&id);
+        if let Some(server) = self.servers.remove(&id) {
+            server.container.remove();
+        }
     }
 
     /// The line of a server in `zoo.cfg`, such as `server.1=198.18.0.101:2888:3888;2181`.
@@ -403,7 +407,7 @@ host.port_bindings = Some(port_bindings.clone().into());
         let container = Container::start_on_network(&self.network, request, fixed_address).await;
         if container.is_err() {
             // The next attempt needs its address.
-            self.network.remove_container(&container_name).await?;
+            remove_container(&self.network.docker, &container_name).await?;
         }
         Ok(ServerContainer {
             container: container?,
@@ -421,7 +425,7 @@ host.port_bindings = Some(port_bindings.clone().into());
     }
 }
 
-fn join_addresses(addresses: impl Iterator<Item = SocketAddr>) -> String {
+pub(super) fn join_addresses(addresses: impl Iterator<Item = SocketAddr>) -> String {
     let addresses: Vec<_> = addresses.map(|address| address.to_string()).collect();
     addresses.join(",")
 }

@@ -12,7 +12,9 @@ use testcontainers::core::wait::ExitWaitStrategy;
 use testcontainers::{ContainerAsync, ContainerRequest, GenericImage, Image, ImageExt};
 use tokio::time::sleep;
 
+use super::environment::keeps_containers;
 use super::network::Network;
+use super::owner::remove_container;
 use super::{Error, POLL_INTERVAL, block_on_other_thread};
 
 /// No network card has this address, so nothing receives the frames that are sent to it.
@@ -155,6 +157,18 @@ impl<I: Image> Container<I> {
     pub async fn log(&self) -> Result<String, Error> {
         let streams = [self.stdout_to_vec().await?, self.stderr_to_vec().await?];
         Ok(String::from_utf8_lossy(&streams.concat()).into_owned())
+    }
+
+    /// Removes the container, even if the user keeps those that are left at the end of a test.
+    pub(super) fn remove(self) {
+        if !keeps_containers() {
+            // Dropping it does that.
+            return;
+        }
+        let removal = remove_container(&self.network.docker, self.id());
+        if let Some(Err(error)) = block_on_other_thread(removal) {
+            eprintln!("cannot remove the container {:.12}: {error}", self.id());
+        }
     }
 
     pub(super) async fn log_tail(&self) -> String {

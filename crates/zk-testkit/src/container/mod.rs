@@ -25,6 +25,7 @@
 //!   The engine can be Docker Desktop, rootless, or on another machine.
 //! - For an engine with TLS (`DOCKER_TLS_VERIFY=1`), the feature `container-tls-ring` or
 //!   `container-tls-aws-lc`. Choose the crypto provider that your application gives to rustls.
+//!   The kit refuses any other value of that variable.
 //! - For [`Container::drop_packets_to`], an image with the tool `arp`, such as `busybox`: see
 //!   [`Builder::network_tools_image`].
 //!
@@ -41,12 +42,24 @@
 //! `/zookeeper/config` lists the internal addresses. Without a route to them, a client with
 //! `follow_members` reaches only the servers of its connect string.
 //!
+//! # Sharing an ensemble
+//!
+//! A start takes seconds. Tests without faults share one ensemble through
+//! [`#[zk_testkit::test(container)]`](macro@crate::test) or [`Builder::start_shared`], and each
+//! gets its own root. Test processes find the ensemble through a file in the temporary directory.
+//! They share it if they have the same settings, image, engine and home directory.
+//!
 //! # Cleanup
 //!
 //! Dropping an [`Ensemble`] removes its containers, their volumes and the network. Like all
 //! containers of `testcontainers`, it must be dropped inside a tokio runtime.
 //!
-//! A test that is killed leaves its containers behind. These commands remove them:
+//! Each ensemble also has a detached process, `zk-testkit-reaper`, which is the test binary itself.
+//! It removes the ensemble a few seconds after the end of the test process, also after Ctrl-C or
+//! SIGKILL, and if the ensemble is in a `static`. With `TESTCONTAINERS_COMMAND=keep`, all stays.
+//!
+//! Containers also stay if the reaper ends together with the tests, as when those run in a
+//! container that ends and the engine is outside of it. These commands remove all that is left:
 //!
 //! ```sh
 //! docker rm --force --volumes $(docker ps --all --quiet --filter label=zk-testkit)
@@ -54,11 +67,17 @@
 //! ```
 
 mod builder;
+mod directory;
 mod engine;
 mod ensemble;
+mod environment;
 mod handle;
 mod image;
 mod network;
+mod owner;
+mod reaper;
+mod shared;
+mod users;
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -69,6 +88,7 @@ pub use builder::Builder;
 pub use ensemble::Ensemble;
 pub use handle::Container;
 pub use image::ZooKeeper;
+pub use shared::{SharedEnsemble, run_shared};
 pub use testcontainers;
 
 /// Marks the containers and the network of an ensemble. Its value is the name of the network.
@@ -121,6 +141,12 @@ pub enum Error {
     /// A client could not connect.
     #[error(transparent)]
     Client(#[from] zk_client::Error),
+    /// An error of a socket, or of a file through which tests share an ensemble.
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    /// The test left znodes behind.
+    #[error("left behind: {0}")]
+    Leak(String),
 }
 
 impl From<bollard::errors::Error> for Error {

@@ -2,20 +2,18 @@
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use testcontainers::bollard::Docker;
 use testcontainers::bollard::errors::Error as DockerError;
 use testcontainers::bollard::models::{Ipam, IpamConfig, NetworkCreateRequest};
-use testcontainers::bollard::query_parameters::{
-    ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
-};
-use testcontainers::core::client::docker_client_instance;
 use testcontainers::runners::AsyncRunner;
-use testcontainers::{ContainerAsync, ContainerRequest, Image, ImageExt, TestcontainersError};
+use testcontainers::{ContainerAsync, ContainerRequest, Image, ImageExt};
 use tokio::time::sleep;
 
 use super::builder::ImageName;
+use super::environment::{connect_to_engine, keeps_containers};
+use super::owner::{CREATION_TIME_MAX, OWNER_LABEL, OwnerId};
+use super::reaper::Reaper;
 use super::{ENSEMBLE_LABEL, Error, block_on_other_thread};
 use crate::port::{PORTS, ReservedPort};
 
@@ -27,16 +25,17 @@ const SUBNET_COUNT: u32 = 512;
 const PORTS_PER_SUBNET: u16 = 32;
 /// Docker gives the lowest free addresses to other containers, so the servers use higher ones.
 const SERVER_ADDRESS_OFFSET: u8 = 100;
-/// The engine finishes the creation of a container even if the request was dropped.
-const CREATION_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A private network with its own subnet. Dropping this removes the network, and what is left of
-/// its containers.
+/// its containers. The reaper does that if the process ends first.
 #[derive(Debug)]
 pub(super) struct Network {
     pub(super) docker: Docker,
     pub(super) name: String,
     pub(super) tools_image: ImageName,
+    owner: OwnerId,
+    /// `None` if the user keeps the containers.
+    reaper: Option<Reaper>,
     subnet: Ipv4Addr,
     first_port: u16,
     tried_port_count: AtomicUsize,
@@ -46,18 +45,22 @@ pub(super) struct Network {
 
 impl Network {
     /// Creates a network on a free subnet.
-    pub(super) async fn create(tools_image: ImageName) -> Result<Self, Error> {
-        check_tls_support()?;
-        let docker = docker_client_instance()
-            .await
-            .map_err(TestcontainersError::from)?;
+    pub(super) async fn create(owner: OwnerId, tools_image: ImageName) -> Result<Self, Error> {
+        let docker = connect_to_engine().await?;
+        // A missing engine gives its own error here, and not one about the reaper.
+        docker.ping().await?;
+        let reaper = if keeps_containers() {
+            None
+        } else {
+            Some(Reaper::start(owner).await?)
+        };
         let mut attempts = 0;
         loop {
             let index = std::process::id().wrapping_add(attempts) % SUBNET_COUNT;
             let subnet = Ipv4Addr::from_bits(Ipv4Addr::new(198, 18, 0, 0).to_bits() + (index << 8));
             let name = format!("{ENSEMBLE_LABEL}-{subnet}");
             match docker
-                .create_network(create_network_request(&name, subnet))
+                .create_network(create_network_request(&name, subnet, owner))
                 .await
             {
                 Ok(_) => {
@@ -66,6 +69,8 @@ impl Network {
                         docker,
                         name,
                         tools_image,
+                        owner,
+                        reaper,
                         subnet,
                         first_port: PORTS.start + index * PORTS_PER_SUBNET,
                         tried_port_count: AtomicUsize::new(0),
@@ -89,7 +94,10 @@ impl Network {
         request: ContainerRequest<I>,
     ) -> Result<ContainerAsync<I>, Error> {
         self.unfinished_starts.fetch_add(1, Ordering::Relaxed);
-        let started = request.with_label(ENSEMBLE_LABEL, &self.name).start().await;
+        let request = request
+            .with_label(ENSEMBLE_LABEL, &self.name)
+            .with_label(OWNER_LABEL, self.owner.to_string());
+        let started = request.start().await;
         self.unfinished_starts.fetch_sub(1, Ordering::Relaxed);
         Ok(started?)
     }
@@ -98,32 +106,7 @@ impl Network {
         if self.unfinished_starts.load(Ordering::Relaxed) > 0 {
             sleep(CREATION_TIME_MAX).await;
         }
-        let filters = [("label", vec![format!("{ENSEMBLE_LABEL}={}", self.name)])].into();
-        let list = ListContainersOptionsBuilder::new()
-            .all(true)
-            .filters(&filters);
-        for container in self.docker.list_containers(Some(list.build())).await? {
-            self.remove_container(&container.id.unwrap_or_default())
-                .await?;
-        }
-        self.docker.remove_network(&self.name).await
-    }
-
-    /// Removes a container with its volumes, if it exists.
-    pub(super) async fn remove_container(&self, name: &str) -> Result<(), DockerError> {
-        let options = RemoveContainerOptionsBuilder::new().force(true).v(true);
-        match self
-            .docker
-            .remove_container(name, Some(options.build()))
-            .await
-        {
-            // It is gone (404), or the engine is already removing it (409).
-            Err(DockerError::DockerResponseServerError {
-                status_code: 404 | 409,
-                ..
-            }) => Ok(()),
-            removed => removed,
-        }
+        self.owner.remove_all(&self.docker).await
     }
 
     pub(super) fn server_address(&self, id: u8) -> Ipv4Addr {
@@ -150,29 +133,19 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        if let Some(Err(error)) = block_on_other_thread(self.remove()) {
+        if self.reaper.is_some()
+            && let Some(Err(error)) = block_on_other_thread(self.remove())
+        {
             eprintln!("cannot remove the network {}: {error}", self.name);
         }
     }
 }
 
-/// Without a crypto provider, `testcontainers` ignores the variable, and speaks plain text.
-fn check_tls_support() -> Result<(), TestcontainersError> {
-    let needs_tls = std::env::var("DOCKER_TLS_VERIFY").is_ok_and(|value| value == "1");
-    let has_tls = cfg!(any(
-        feature = "container-tls-ring",
-        feature = "container-tls-aws-lc"
-    ));
-    if needs_tls && !has_tls {
-        return Err(TestcontainersError::other(
-            "DOCKER_TLS_VERIFY needs the feature container-tls-ring or container-tls-aws-lc of \
-             zk-testkit",
-        ));
-    }
-    Ok(())
-}
-
-fn create_network_request(name: &str, subnet: Ipv4Addr) -> NetworkCreateRequest {
+fn create_network_request(name: &str, subnet: Ipv4Addr, owner: OwnerId) -> NetworkCreateRequest {
+    let labels = [
+        (ENSEMBLE_LABEL.to_owned(), name.to_owned()),
+        (OWNER_LABEL.to_owned(), owner.to_string()),
+    ];
     NetworkCreateRequest {
         name: name.to_owned(),
         ipam: Some(Ipam {
@@ -182,7 +155,7 @@ fn create_network_request(name: &str, subnet: Ipv4Addr) -> NetworkCreateRequest 
             }]),
             ..Ipam::default()
         }),
-        labels: Some([(ENSEMBLE_LABEL.to_owned(), name.to_owned())].into()),
+        labels: Some(labels.into()),
         ..NetworkCreateRequest::default()
     }
 }

@@ -4,16 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use zk_client::__private::MARKER_DIRECTORY;
-use zk_proto::{ErrorCode, Request, Response};
 
 use super::server::{Error, TestServer};
+use crate::leaks::{CLEANUP_TIMEOUT, POLL_INTERVAL, list_descendants};
 use crate::raw::AsyncRawClient;
-
-/// The default time limit of leak checks, for deletions in the background.
-pub const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The wait between two checks. A server does not report when a watch is removed.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl TestServer {
     /// The paths of all znodes except `/`, the znodes of the server itself, and the
@@ -23,7 +17,7 @@ impl TestServer {
     /// [`Error::Io`].
     pub async fn node_paths(&self) -> Result<BTreeSet<String>, Error> {
         let mut raw = AsyncRawClient::connect(self.address()).await?;
-        let nodes = list_all_paths(&mut raw).await?;
+        let nodes = list_descendants(&mut raw, "/").await?;
         raw.close().await?;
         Ok(nodes)
     }
@@ -98,7 +92,8 @@ impl TestServer {
         let deadline = Instant::now() + timeout;
         loop {
             let is_last_check = Instant::now() >= deadline;
-            let (nodes, watches) = (list_all_paths(&mut raw).await?, self.watch_count().await?);
+            let nodes = list_descendants(&mut raw, "/").await?;
+            let watches = self.watch_count().await?;
             if nodes == expected && watches == 0 {
                 return Ok(raw.close().await?);
             }
@@ -109,32 +104,4 @@ impl TestServer {
             sleep(POLL_INTERVAL).await;
         }
     }
-}
-
-async fn list_all_paths(raw: &mut AsyncRawClient) -> Result<BTreeSet<String>, Error> {
-    let mut found = BTreeSet::new();
-    let mut open = vec![String::new()];
-    while let Some(parent) = open.pop() {
-        let path = if parent.is_empty() {
-            "/".to_owned()
-        } else {
-            parent.clone()
-        };
-        let request = Request::GetChildren { path, watch: false };
-        let names = match raw.call(request).await?.into_result() {
-            Ok(Response::Children(names)) => names,
-            // The znode was deleted after its parent was listed.
-            Err(ErrorCode::NO_NODE) => continue,
-            other => return Err(std::io::Error::other(format!("getChildren: {other:?}")).into()),
-        };
-        if !parent.is_empty() {
-            found.insert(parent.clone());
-        }
-        let names = names
-            .iter()
-            .filter(|name| !name.starts_with(MARKER_DIRECTORY));
-        let children = names.map(|name| format!("{parent}/{name}"));
-        open.extend(children.filter(|path| path != "/zookeeper"));
-    }
-    Ok(found)
 }

@@ -1,14 +1,14 @@
 //! Runs a test with its own server and client.
 
-use std::pin::{Pin, pin};
-use std::process::{ExitCode, Termination};
+use std::pin::pin;
+use std::process::Termination;
 use std::time::Duration;
 
-use tokio::runtime::Runtime;
 use zk_client::Client;
 
-use super::leaks::CLEANUP_TIMEOUT;
 use super::server::{Error, TestServer, remove_containers_at_once};
+use crate::leaks::CLEANUP_TIMEOUT;
+use crate::test_runtime::{assert_success, block_on};
 
 /// Runs a test as [`#[zk_testkit::test]`](macro@crate::test) does. `name` is the name of its root
 /// path.
@@ -53,23 +53,13 @@ fn run_test<T: Termination>(
         let zk = server.client().await?;
         zk.create(&root, "").await?;
         let own = zk.chroot(&root).expect("this znode exists");
-        // This prints the error that the test returns, if any.
-        let code = test(own, &server).await.report();
-        assert!(code == ExitCode::SUCCESS, "the test has returned an error");
+        assert_success(test(own, &server).await);
         match leak_check_timeout {
             Some(timeout) => check_leaks(&server, zk, &root, timeout).await,
             None => Ok(()),
         }
     };
     block_on(pin!(running));
-}
-
-/// Is not generic, so that the runtime is not compiled again for each test.
-fn block_on(test: Pin<&mut dyn Future<Output = Result<(), Error>>>) {
-    let runtime = Runtime::new().expect("the test needs threads");
-    if let Err(error) = runtime.block_on(test) {
-        panic!("{error}");
-    }
 }
 
 async fn check_leaks(

@@ -11,6 +11,7 @@ use zk_proto::SessionId;
 use zk_server::config::SessionPasswords;
 use zk_server::{Config, RunningServer, Server, raise_file_limit};
 
+use super::runtime_thread::RuntimeThread;
 use crate::raw::{AsyncRawClient, is_disconnect, send_four_letter_word_async};
 use crate::{FaultProxy, ReservedPort};
 
@@ -40,7 +41,8 @@ pub enum Error {
 
 /// A standalone server with data in a temporary directory. Dropping it deletes the directory. Its
 /// tick is short, so that sessions can expire within tenths of a second. It does not sync its log,
-/// so the data survives a restart but not a power cut.
+/// so the data survives a restart but not a power cut. It runs on a thread of its own, so tests can
+/// share it through a `static`.
 ///
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -57,6 +59,7 @@ pub struct TestServer {
     config: Config,
     running: Option<RunningServer>,
     address: SocketAddr,
+    thread: RuntimeThread,
     _port: ReservedPort,
     _dir: TempDir,
 }
@@ -110,13 +113,16 @@ impl TestServer {
         let port = ReservedPort::new()?;
         config.client_port.port = port.number();
         change(&mut config);
-        let running = Server::builder().config(config.clone()).start().await?;
+        let thread = RuntimeThread::start()?;
+        let server = Server::builder().config(config.clone());
+        let running = thread.start_server(server).await?;
         let address = running.local_addr();
         config.client_port.port = address.port();
         Ok(Self {
             config,
             running: Some(running),
             address,
+            thread,
             _port: port,
             _dir: dir,
         })
@@ -159,7 +165,7 @@ impl TestServer {
     pub async fn resume(&mut self) -> Result<(), Error> {
         if self.running.is_none() {
             let server = Server::builder().config(self.config.clone());
-            self.running = Some(server.start().await?);
+            self.running = Some(self.thread.start_server(server).await?);
         }
         Ok(())
     }

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
 
+use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use zk_client::ClientConfig;
 use zk_proto::quorum::{EnsembleConfig, EnsembleServer, ServerAddress, ServerRole};
 use zk_proto::{ServerId, Zxid};
@@ -17,6 +17,7 @@ use zk_storage::RealFileSystem;
 use super::relay::{MemberNetwork, PortRelay};
 use super::{Ensemble, Member, sequences};
 use crate::Error;
+use crate::in_process::runtime_thread::RuntimeThread;
 use crate::in_process::server::{remove_containers_at_once, test_config};
 
 /// `initLimit` includes TLS and SASL. After it, the members begin all handshakes again. Without a
@@ -173,13 +174,14 @@ impl EnsembleBuilder {
         let networks: NetworksById = (1..=self.servers + self.observers)
             .map(|id| (id, watch::Sender::default()))
             .collect();
-        let (mut relays, mut members) = (JoinSet::new(), BTreeMap::new());
+        let relays = RuntimeThread::start()?;
+        let mut members = BTreeMap::new();
         for (&id, network) in &networks {
             let mut config = self.config.clone();
             config.data_dir = dir.path().join(id.to_string());
             config.data_log_dir = config.data_dir.clone();
             config.my_id = Some(ServerId(id.into()));
-            let membership = relayed_membership(id, self.servers, &networks, &mut relays);
+            let membership = relayed_membership(id, self.servers, &networks, &relays.handle);
             config.membership = Some(membership.await?);
             if !self.sequences.is_empty() {
                 config.storage.trusts_empty_snapshot = true;
@@ -192,7 +194,7 @@ impl EnsembleBuilder {
             };
             let member = Member {
                 config,
-                address: clients.start(&mut relays).await?,
+                address: clients.start(&relays.handle).await?,
                 network: network.clone(),
                 file_system: Arc::new(RealFileSystem),
                 process: None,
@@ -216,7 +218,7 @@ async fn relayed_membership(
     own: u8,
     participants: u8,
     networks: &NetworksById,
-    relays: &mut JoinSet<()>,
+    relays: &Handle,
 ) -> Result<Membership, Error> {
     let mut servers = BTreeMap::new();
     for (&id, network) in networks {

@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use zk_client::{Client, ClientBuilder, ClientConfig};
 use zk_proto::SessionId;
 use zk_server::{Config, DataError, RunningServer, ServerError};
 use zk_storage::{FileSystem, OpenError};
 
+use crate::in_process::runtime_thread::RuntimeThread;
 use crate::in_process::server::expire_session;
 use crate::{Error, FaultProxy};
 pub use builder::EnsembleBuilder;
@@ -37,8 +37,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// members. A member that is only slow has 10 s to answer them, because `failover.timeoutMs` is 0.
 /// Dropping the ensemble kills the members and deletes their data.
 ///
-/// All connections pass through relays in the runtime that has started the ensemble. Each member
-/// knows other addresses for its peers, so `reconfig` does not work.
+/// All connections pass through relays. Each member knows other addresses for its peers, so
+/// `reconfig` does not work.
 ///
 /// ```
 /// # tokio::runtime::Runtime::new().unwrap().block_on(async {
@@ -59,7 +59,7 @@ pub struct Ensemble {
     members: BTreeMap<u8, Member>,
     client_config: ClientConfig,
     participants: u8,
-    _relays: JoinSet<()>,
+    _relays: RuntimeThread,
     _dir: TempDir,
 }
 
@@ -284,7 +284,7 @@ impl Member {
     /// Ends the member like `kill -9`: its connections close, and no more replies are sent.
     pub async fn kill(&mut self) {
         if let Some(process) = self.take_process() {
-            process.kill().await;
+            process.thread.kill().await;
         }
     }
 
@@ -329,7 +329,7 @@ impl Member {
     /// Suspends the member like `kill -STOP`. Its connections stay open.
     pub async fn pause(&mut self) {
         if let Some(process) = &mut self.process {
-            process.pause().await;
+            process.thread.pause().await;
             self.network.send_modify(|network| network.is_paused = true);
         }
     }
@@ -337,7 +337,7 @@ impl Member {
     /// Lets a paused member continue.
     pub fn resume(&mut self) {
         if let Some(process) = &mut self.process {
-            process.resume();
+            process.thread.resume();
             self.network
                 .send_modify(|network| network.is_paused = false);
         }
@@ -374,6 +374,6 @@ impl Member {
         let is_connected = !self.network.borrow().is_disconnected;
         self.process
             .as_ref()
-            .filter(|process| is_connected && !process.is_paused())
+            .filter(|process| is_connected && !process.thread.is_paused())
     }
 }

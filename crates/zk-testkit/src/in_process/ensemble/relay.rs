@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::forwarding::{accept_connections, copy_with_faults};
@@ -44,12 +44,14 @@ pub(super) struct PortRelay {
 }
 
 impl PortRelay {
-    /// Listens on a free port until `tasks` is dropped, and returns the address.
-    pub(super) async fn start(self, tasks: &mut JoinSet<()>) -> io::Result<SocketAddr> {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+    /// Listens on a free port until the runtime ends, and returns the address.
+    pub(super) async fn start(self, runtime: &Handle) -> io::Result<SocketAddr> {
+        // A socket belongs to the runtime that opens it.
+        let listener = runtime.spawn(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
+        let listener = listener.await??;
         let address = listener.local_addr()?;
         let forward = move |caller| self.clone().forward(caller);
-        tasks.spawn(accept_connections(listener, forward));
+        runtime.spawn(accept_connections(listener, forward));
         Ok(address)
     }
 
