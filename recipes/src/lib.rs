@@ -57,8 +57,8 @@
 //!
 //! With the feature `cron`, a [`Schedule`] can be a cron expression in a time zone.
 //!
-//! With the feature `tower`, the load balancers of `tower` can use the instances of a service. See
-//! `Provider::discover`.
+//! With the feature `tonic`, `Provider::channel` balances gRPC calls among the instances of a
+//! service. With the feature `tower`, `Provider::service` does that for any other requests.
 //!
 //! # Metrics
 //!

@@ -1,10 +1,11 @@
 //! Any client follows the owners of a partitioner's items.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::time::Duration;
 
 use zk_client::{Client, ErrorKind, RetryPolicy};
-use zk_recipes::tasks::{PartitionGuard, PartitionerOptions, Partitions};
+use zk_recipes::tasks::{PartitionGuard, PartitionOwner, PartitionerOptions, Partitions};
 use zk_recipes::{Layout, LockOptions, LossPolicy, PartitionView, Partitioner};
 
 use crate::common::{connect_to, or_timeout, start_direct_and_proxied, start_with_client};
@@ -115,4 +116,41 @@ async fn a_fence_saves_after_a_lost_guard_unless_the_session_has_expired() {
     let refusal = or_timeout(save(&shard, "2").commit_once()).await;
     assert_eq!(refusal.unwrap_err().kind(), &ErrorKind::NoNode);
     assert_eq!(zk.get("/state").await.unwrap().data, "1");
+}
+
+async fn wait_for_data(view: &mut PartitionView, item: &str, id: &str, data: &str) {
+    let is_expected = |owner: PartitionOwner| owner.id == id && owner.data == data;
+    while !view.owner_with_data(item).is_some_and(is_expected) {
+        or_timeout(view.changed()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_member_that_restarts_with_other_data_keeps_its_item() {
+    for layout in [Layout::Curator, Layout::Kazoo] {
+        // Both members share a session, and at first also their data.
+        let (_server, zk) = start_with_client().await;
+        let options = PartitionerOptions::default().settle(Duration::ZERO);
+        let options = options.lock(LockOptions::default().layout(layout).data("replaced"));
+        let partitioner = Partitioner::with_options(&zk, "/p", ["0", "1"], options);
+        let join = |id, data| {
+            let partitioner = partitioner.with_member_data(data);
+            let run = async move { partitioner.run(id, pending::<()>(), |_| pending()).await };
+            tokio::spawn(run)
+        };
+        let mut view = PartitionView::new(&zk, "/p");
+        let _first = join("pod-1", "host:80");
+        let second = join("pod-2", "host:80");
+        while view.owners().len() < 2 || view.owner("0") == view.owner("1") {
+            or_timeout(view.changed()).await.unwrap();
+        }
+        let is_second = |item: &&str| view.owner(item).is_some_and(|id| id == "pod-2");
+        let item = ["0", "1"].into_iter().find(is_second).unwrap();
+        wait_for_data(&mut view, item, "pod-2", "host:80").await;
+
+        second.abort();
+        wait_for_data(&mut view, item, "pod-1", "host:80").await;
+        let _second = join("pod-2", r#"{"data":"81"}"#);
+        wait_for_data(&mut view, item, "pod-2", r#"{"data":"81"}"#).await;
+    }
 }

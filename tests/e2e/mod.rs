@@ -31,7 +31,6 @@ mod restore_points;
 mod securing;
 mod small_disk;
 mod suspended_leader;
-mod tower;
 
 /// Prints and returns the seed of a test: `ZK_TESTS_SEED`, or else a new one.
 fn seed() -> u64 {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use opentelemetry::propagation::TextMapPropagator;
-use opentelemetry::trace::{TraceContextExt, TracerProvider};
+use opentelemetry::trace::{Status, TraceContextExt, TracerProvider};
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
@@ -72,6 +72,9 @@ async fn each_attempt_continues_the_trace_and_has_the_warnings_of_the_queue() {
         assert_eq!(attempt.span_context.trace_id(), request.trace_id());
         assert_eq!(attempt.parent_span_id, request.span_id());
     }
+    let statuses = attempts.each_ref().map(|attempt| &attempt.status);
+    assert!(statuses.contains(&&Status::error("")), "{statuses:?}");
+    assert!(statuses.contains(&&Status::Unset), "{statuses:?}");
     let mut events = attempts.iter().flat_map(|attempt| attempt.events.iter());
     assert!(events.any(|event| event.name.contains("the job has failed")));
 }

@@ -22,7 +22,7 @@ const INTERNAL_PACKAGES: [&str; 3] = ["zk-proto", "zk-sasl", "zk-tls"];
 
 /// The features that add public items.
 const FEATURES: &str = "zk-client/blocking,zk-client/java-tls,zk-client/sasl,zk-recipes/cron,\
-                        zk-recipes/tower,zk-testkit/container,zk-testkit/tls";
+                        zk-recipes/tonic,zk-testkit/container,zk-testkit/tls";
 
 /// Prints the differences and fails if there are any. With `record`, replaces the records instead.
 pub(crate) fn check_api(record: bool) -> Result<()> {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::runtime;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::time::sleep;
+use tracing::field::Empty;
 use tracing::{Instrument, info_span, warn};
 
 use super::progress::LayerRevisions;
@@ -16,6 +17,7 @@ use crate::cache::local_copy::LocalCopy;
 use crate::error::Result;
 use crate::handler::{
     BACKOFF_MAX, BACKOFF_MIN, JobError, RetryAdvice, Shutdown, run_unguarded_handler,
+    set_error_status,
 };
 use crate::support::arguments::{DURATION_MAX, invalid_argument};
 use crate::support::attempts::exponential_backoff;
@@ -136,10 +138,8 @@ impl HandlerRun<'_> {
             }
             let Some(active) = &current else { continue };
             let call = run_unguarded_handler(&self.shutdown, || handler(Arc::clone(&active.value)));
-            match call
-                .instrument(info_span!("config", path = self.path))
-                .await
-            {
+            let span = info_span!("config", path = self.path, otel.status_code = Empty);
+            match call.instrument(span.clone()).await {
                 Some(Ok(())) => self.send(HandlerEvent::Applied {
                     version: values.seen_version(),
                     revisions: active.revisions.clone(),
@@ -147,6 +147,7 @@ impl HandlerRun<'_> {
                 Some(Err(error)) => {
                     retry_delay = find_retry_delay(&error, failures);
                     if !error.is_snooze() {
+                        set_error_status(&span);
                         self.on_failure(&error, values.seen_version(), failures);
                         failures = failures.saturating_add(1);
                     }

@@ -24,6 +24,7 @@ use futures::FutureExt;
 use humantime::format_rfc3339;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
+use tracing::field::Empty;
 use tracing::{Instrument, Span, error, info_span, warn, warn_span};
 use zk_client::{ErrorKind, Handle, Parents};
 
@@ -123,9 +124,11 @@ where
             give_back.boxed().await?;
             break;
         }
-        let span = attempt_span(due, &node).or_current();
-        let attempt = span.in_scope(|| RunningAttempt::start(&leader, due, node, &mut *handler))?;
-        let finish = attempt.finish(shutdown.clone()).instrument(span);
+        let span = attempt_span(due, &node);
+        let start = || RunningAttempt::start(&span, &leader, due, node, &mut *handler);
+        let attempt = span.in_scope(start)?;
+        let finish = attempt.finish(shutdown.clone());
+        let finish = finish.instrument(span.or_current());
         let task = AbortOnDropHandle::new(job.zk.session_runtime().spawn(finish));
         let recorded = task.await.map_err(on_task_failure)?;
         if recorded? != Some(RunResult::Succeeded) {
@@ -306,6 +309,7 @@ struct RunningAttempt {
 impl RunningAttempt {
     /// Starts the handler for the attempt that `node` has recorded.
     fn start<F>(
+        span: &Span,
         leader: &Arc<ElectedInstance>,
         due: DueAttempt,
         node: JobNode,
@@ -326,7 +330,8 @@ impl RunningAttempt {
             node: node.clone(),
         };
         // The task reads the timeout from the first part of its term.
-        let task = HandlerTask::spawn(&term.and(&leader.term), leader.clone(), || handler(run));
+        let term = term.and(&leader.term);
+        let task = HandlerTask::spawn(span, &term, leader.clone(), || handler(run));
         Ok(Self {
             leader: Arc::clone(leader),
             node,
@@ -379,6 +384,7 @@ fn attempt_span(due: DueAttempt, node: &JobNode) -> Span {
         zk.token = %FencingToken::from(node.stat.mzxid),
         scheduled_at = %format_rfc3339(due.scheduled_at),
         attempt = due.attempt,
+        otel.status_code = Empty,
     )
 }
 

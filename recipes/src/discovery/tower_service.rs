@@ -22,9 +22,9 @@ use crate::layout::ServiceInstance;
 type ConnectFn<S, P> = dyn Fn(&ServiceInstance<P>) -> Result<S, BoxError> + Send + Sync;
 type FailureFn = dyn Fn(&BoxError) -> bool + Send + Sync;
 
-/// A [`tower::Service`] that sends each request to one instance of a service. A client that `tonic`
-/// has generated accepts it as its channel.
-/// [The guide](crate::guide::discovery#balance-grpc-calls-with-tonic) has an example.
+/// A [`tower::Service`] that sends each request to one instance of a service. For gRPC, use
+/// [`Provider::channel`](crate::guide::discovery#balance-grpc-calls-with-tonic), which also has the
+/// timeouts and the statuses that its callers expect.
 ///
 /// ```
 /// # use tower::{BoxError, ServiceExt};

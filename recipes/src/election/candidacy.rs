@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::time::timeout;
+use tracing::field::Empty;
 use tracing::{Instrument, Span, info_span};
 use zk_client::{Handle, OwnedNode};
 
@@ -162,7 +163,10 @@ impl HandlerGuard for LeaderGuard {
     type Held = HeldNodes;
 
     fn tracing_span(&self) -> Span {
-        info_span!(target: "zk_recipes", "leader", zk.path = self.path(), zk.token = %self.token())
+        info_span!(
+            target: "zk_recipes", "leader",
+            zk.path = self.path(), zk.token = %self.token(), otel.status_code = Empty,
+        )
     }
 
     fn take_held(&mut self) -> HeldNodes {

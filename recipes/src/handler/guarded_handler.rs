@@ -63,7 +63,7 @@ impl<H: AsRef<Term> + Send + Sync + 'static> GuardedHandler<H> {
         let term = H::as_ref(&held);
         let gauge_entry = RunningGaugeEntry::new(recipe_path);
         let call = || handler(guard);
-        let task = span.in_scope(|| HandlerTask::spawn(term, held.clone(), call));
+        let task = HandlerTask::spawn(&span, term, held.clone(), call);
         Self {
             task,
             held,

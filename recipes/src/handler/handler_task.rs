@@ -8,7 +8,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::{Instrument, warn};
+use tracing::{Instrument, Span, warn};
 
 use super::{JobError, Shutdown};
 use crate::error::{LossReason, Lost};
@@ -31,15 +31,17 @@ pub(crate) enum AttemptEnd {
 #[derive(Debug)]
 pub(crate) struct HandlerTask {
     term: Term,
+    span: Span,
     task: AbortOnDropHandle<AttemptEnd>,
 }
 
 impl HandlerTask {
-    /// Calls `handler`, and spawns its future on the current runtime and in the current span.
+    /// Calls `handler`, and spawns its future on the current runtime. Both run in `span`.
     ///
     /// `guard` keeps `term` held, and the task owns a reference to it. Aborting a task on another
     /// thread takes a moment, and the guard must not be released before the handler has stopped.
     pub(crate) fn spawn<F>(
+        span: &Span,
         term: &Term,
         guard: Arc<dyn Send + Sync>,
         handler: impl FnOnce() -> F,
@@ -47,6 +49,7 @@ impl HandlerTask {
     where
         F: Future<Output = Result<(), JobError>> + Send + 'static,
     {
+        let _entered = span.enter();
         // The box hides the type, whose depth counts against the application's `recursion_limit`.
         let work = finish_handler(call_application(|| handler().boxed()));
         let task_term = term.observe();
@@ -56,6 +59,7 @@ impl HandlerTask {
         };
         Self {
             term: term.observe(),
+            span: span.clone(),
             task: AbortOnDropHandle::new(tokio::spawn(task.in_current_span())),
         }
     }
@@ -64,7 +68,7 @@ impl HandlerTask {
     /// grace of `shutdown`. If the handler blocks its thread, this keeps waiting, unless the term
     /// has a timeout.
     pub(crate) async fn wait_for_end(self, shutdown: &Shutdown) -> AttemptEnd {
-        let Self { term, task } = self;
+        let Self { term, span, task } = self;
         let _running = shutdown.track_handler();
         let abort = task.abort_handle();
         let interrupt = async {
@@ -84,11 +88,22 @@ impl HandlerTask {
             () = term.wait_for_time_limit() => AttemptEnd::from(Err(term.ended().await)),
             end = interrupt => end,
         };
-        match end {
+        let end = match end {
             AttemptEnd::Failed(error) if term.is_end_planned() => excuse_failure(&error),
             end => end,
+        };
+        match &end {
+            AttemptEnd::Done | AttemptEnd::Interrupted => {}
+            AttemptEnd::Failed(error) if error.is_snooze() => {}
+            AttemptEnd::Failed(_) | AttemptEnd::Lost(_) => set_error_status(&span),
         }
+        end
     }
+}
+
+/// Gives the span of a handler the status Error in OpenTelemetry. The span declares this field.
+pub(crate) fn set_error_status(span: &Span) {
+    span.record("otel.status_code", "error");
 }
 
 /// Handles an error that the handler has returned while it was stopping. The request to stop may

@@ -12,7 +12,9 @@ pub use error::JobError;
 pub(crate) use error::RetryAdvice;
 pub(crate) use guarded_handler::{GuardedHandler, HandlerGuard, release_after_handler};
 pub(crate) use handler_result::HandlerResult;
-pub(crate) use handler_task::{AttemptEnd, HandlerTask, call_application, run_unguarded_handler};
+pub(crate) use handler_task::{
+    AttemptEnd, HandlerTask, call_application, run_unguarded_handler, set_error_status,
+};
 pub(crate) use restart_policy::{
     BACKOFF_MAX, BACKOFF_MIN, FAILURES_BEFORE_HANDOVER, RestartPolicy, WorkEnd, WorkKind,
 };

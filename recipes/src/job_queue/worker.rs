@@ -26,6 +26,7 @@ use futures::{FutureExt, StreamExt};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
+use tracing::field::Empty;
 use tracing::{Instrument, Span, error_span, warn};
 use zk_client::__private::StatCondition;
 use zk_client::{CodecError, ErrorKind, Handle, Stat};
@@ -333,6 +334,7 @@ impl Worker {
         let span = error_span!(
             target: "zk_recipes", "job",
             zk.path = job.path(), zk.token = %job.term().token(), %id, attempt,
+            otel.status_code = Empty,
         );
         if let Some(hook) = &self.span_hook
             && let Err(error) = call_application(|| hook(&span, &meta))
@@ -355,7 +357,7 @@ impl Worker {
             })
         };
         let job = Arc::new(job);
-        let task = span.in_scope(|| HandlerTask::spawn(job.term(), job.clone(), call));
+        let task = HandlerTask::spawn(&span, job.term(), job.clone(), call);
         let running = RunningJob {
             job,
             claim_permit,

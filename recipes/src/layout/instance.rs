@@ -211,6 +211,25 @@ impl ServiceInstance {
 }
 
 impl<P> ServiceInstance<P> {
+    /// The URI of the instance for a scheme, or `None` without an address or a port. For `https`,
+    /// it prefers the [`ssl_port`](Self::ssl_port).
+    ///
+    /// ```
+    /// let web = zk_recipes::ServiceInstance::new("web", "host-1").address("::1").port(80);
+    /// assert_eq!(web.uri("http").unwrap(), "http://[::1]:80");
+    /// ```
+    #[must_use]
+    pub fn uri(&self, scheme: &str) -> Option<String> {
+        let address = self.address.as_deref()?;
+        let ssl_port = self.ssl_port.filter(|_| scheme == "https");
+        let port = ssl_port.or(self.port)?;
+        Some(if address.contains(':') && !address.starts_with('[') {
+            format!("{scheme}://[{address}]:{port}")
+        } else {
+            format!("{scheme}://{address}:{port}")
+        })
+    }
+
     /// Sets the host name or IP address.
     pub fn address(mut self, address: impl Into<String>) -> Self {
         self.address = Some(address.into());

@@ -17,7 +17,7 @@ mod two_phase_commit;
 mod worker_group;
 
 pub use lease::{TimeLease, TimeLeaseGuard, TimeLeaseOptions};
-pub use partition_view::PartitionView;
+pub use partition_view::{PartitionOwner, PartitionView};
 pub use partitioner::{PartitionGuard, Partitioner, PartitionerOptions, Partitions};
 pub use pool::{TaskPool, TaskPoolOptions, Tasks};
 pub use pool_status::TaskStatus;

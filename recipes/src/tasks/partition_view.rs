@@ -4,7 +4,7 @@
 //! whose session holds the item's lock. So the view also works with members that write other data
 //! into their contenders, or none.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -92,9 +92,15 @@ impl PartitionView {
     /// The id of the member that has the item. This never waits.
     #[must_use]
     pub fn owner(&self, item: &str) -> Option<String> {
+        Some(self.owner_with_data(item)?.id)
+    }
+
+    /// The member that has the item, with the data that it has published. This never waits.
+    #[must_use]
+    pub fn owner_with_data(&self, item: &str) -> Option<PartitionOwner> {
         let locks = self.locks.snapshot();
         let holder = find_holder(&locks, &child_path(&self.locks_path, item))?;
-        lock_index(&self.members).find_id(&holder)
+        lock_index(&self.members).find_owner(&holder)
     }
 
     /// The ids of the owners, by item. It lacks the items that have no owner.
@@ -127,13 +133,24 @@ impl PartitionView {
     }
 }
 
+/// The member of a [`Partitioner`](crate::Partitioner) that has an item.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PartitionOwner {
+    /// The id with which the member has joined.
+    pub id: String,
+    /// The data from [`with_member_data`](crate::Partitioner::with_member_data). It is empty for a
+    /// member without data.
+    pub data: Bytes,
+}
+
 #[doc(hidden)]
 impl PartitionView {
     /// The number of members.
     #[must_use]
     pub fn member_count(&self) -> usize {
         let members = lock_index(&self.members);
-        members.0.values().map(BTreeSet::len).sum()
+        members.0.values().map(BTreeMap::len).sum()
     }
 
     /// Each item whose lock has a holder, with the id of its owner and the znode of the holder.
@@ -142,7 +159,8 @@ impl PartitionView {
         let locks = self.locks.snapshot();
         let holders = locks.children(&self.locks_path).filter_map(|lock| {
             let holder = find_holder(&locks, lock.path())?;
-            let id = lock_index(&self.members).find_id(&holder);
+            let owner = lock_index(&self.members).find_owner(&holder);
+            let id = owner.map(|owner| owner.id);
             Some((lock.name().to_owned(), id, holder))
         });
         holders.collect()
@@ -158,38 +176,58 @@ fn find_holder(locks: &Snapshot, directory: &str) -> Option<Arc<CachedNode>> {
     node(queue.first()?).cloned()
 }
 
-/// The name of each member's znode, and the data that the application has given it.
+/// The members of each session, by the names of their znodes.
 #[derive(Debug, Default)]
-struct MembersBySession(BTreeMap<i64, BTreeSet<(String, Bytes)>>);
+struct MembersBySession(BTreeMap<i64, BTreeMap<String, MemberData>>);
+
+/// The data that the application has given to a member. Only a contender shows the layout.
+#[derive(Debug)]
+struct MemberData {
+    in_own_layout: Bytes,
+    in_kazoo_layout: Bytes,
+}
 
 impl MembersBySession {
     /// Finds the member of a contender. Its data decides among the members of one session.
-    fn find_id(&self, contender: &CachedNode) -> Option<String> {
+    fn find_owner(&self, contender: &CachedNode) -> Option<PartitionOwner> {
         let has_kazoo_layout = contender
             .name()
             .contains(Layout::Kazoo.label(LockKind::Lock));
         let members = self.0.get(&contender.stat().ephemeral_owner)?;
-        let mut ids = members.iter().filter_map(|(name, data)| {
+        let mut owners = members.iter().filter_map(|(name, data)| {
             let id = member_id(name, has_kazoo_layout);
+            let data = if has_kazoo_layout {
+                &data.in_kazoo_layout
+            } else {
+                &data.in_own_layout
+            };
             let is_match = contender.data() == id || (!data.is_empty() && contender.data() == data);
-            (is_match || members.len() == 1).then_some(id)
+            (is_match || members.len() == 1).then(|| PartitionOwner {
+                id: id.to_owned(),
+                data: data.clone(),
+            })
         });
-        let id = ids.next()?;
-        ids.next().is_none().then(|| id.to_owned())
+        let owner = owners.next()?;
+        owners.next().is_none().then_some(owner)
     }
 
     fn insert(&mut self, node: &CachedNode) {
         // A persistent znode belongs to no running process.
         let session = node.stat().ephemeral_owner;
         if session != 0 {
-            self.0.entry(session).or_default().insert(entry_of(node));
+            let data = MemberData {
+                in_own_layout: MemberRecord::decode(node.data()).data,
+                in_kazoo_layout: node.data().clone(),
+            };
+            let members = self.0.entry(session).or_default();
+            members.insert(node.name().to_owned(), data);
         }
     }
 
     fn remove(&mut self, node: &CachedNode) {
         let session = node.stat().ephemeral_owner;
         if let Some(members) = self.0.get_mut(&session) {
-            members.remove(&entry_of(node));
+            members.remove(node.name());
             if members.is_empty() {
                 self.0.remove(&session);
             }
@@ -209,9 +247,4 @@ impl CacheIndex for MembersBySession {
             Change::Synced { .. } => {}
         }
     }
-}
-
-fn entry_of(member: &CachedNode) -> (String, Bytes) {
-    let data = MemberRecord::decode(member.data()).data;
-    (member.name().to_owned(), data)
 }

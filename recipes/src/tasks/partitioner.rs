@@ -18,11 +18,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::task::coop::consume_budget;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
+use tracing::field::Empty;
 use tracing::{Span, info_span, warn};
-use zk_client::{AsHandle, Handle};
+use zk_client::{AsHandle, Handle, IntoData};
 use zk_proto::inheritance::AclRole;
 
 use super::assignment::{assign_evenly, assign_round_robin};
@@ -131,7 +133,7 @@ options! {
 ///
 /// # Znodes
 /// ```text
-/// <path>/party/<id>     ephemeral; a member
+/// <path>/party/<id>     ephemeral; a member, with its data
 /// <path>/locks/<item>   the Mutex of an item; by default, the data of a contender is its id
 /// ```
 ///
@@ -150,6 +152,7 @@ pub struct Partitioner {
     path: String,
     items: Arc<BTreeSet<String>>,
     options: PartitionerOptions,
+    member_data: Option<Bytes>,
 }
 
 impl Partitioner {
@@ -178,6 +181,19 @@ impl Partitioner {
             path,
             items: Arc::new(items.into_iter().map(I::into).collect()),
             options,
+            member_data: None,
+        }
+    }
+
+    /// Returns a partitioner whose members publish `data` beside their id, such as an address.
+    /// [`PartitionView::owner_with_data`](crate::PartitionView::owner_with_data) returns it. Only
+    /// the ids decide the division, so a member that restarts with other data keeps its items.
+    /// This replaces [`LockOptions::data`].
+    #[must_use]
+    pub fn with_member_data(&self, data: impl IntoData) -> Self {
+        Self {
+            member_data: Some(data.into_data()),
+            ..self.clone()
         }
     }
 
@@ -242,6 +258,10 @@ impl Partitioner {
         }
         let digest = ItemsDigest::new(&self.items);
         let party = child_path(&self.path, PARTITIONER_MEMBERS);
+        let mut lock = self.options.lock.clone();
+        if let Some(data) = &self.member_data {
+            lock.data = data.clone();
+        }
         Ok(PartitionerMember {
             partitioner: self.clone(),
             digest,
@@ -250,7 +270,7 @@ impl Partitioner {
                 party,
                 id,
                 Some(digest),
-                &self.options.lock,
+                &lock,
                 self.options.settle,
             )?,
             contenders: BTreeMap::new(),
@@ -317,6 +337,7 @@ impl HandlerGuard for PartitionGuard {
         info_span!(
             target: "zk_recipes", "partition",
             zk.path = self.path(), zk.token = %self.token(), item = self.item(),
+            otel.status_code = Empty,
         )
     }
 
@@ -409,7 +430,7 @@ impl PartitionerMember {
     /// The member's id in its contenders tells apart the members that share a session.
     fn lock_options(&self) -> LockOptions {
         let options = self.partitioner.options.lock.clone();
-        match options.data.is_empty() {
+        match options.data.is_empty() || self.partitioner.member_data.is_some() {
             true => options.data(self.group.id()),
             false => options,
         }

@@ -7,6 +7,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
+use tracing::field::Empty;
 use tracing::{Span, info_span, warn};
 use zk_client::__private::decode_json;
 use zk_client::{Handle, IntoData, Stat, Txn};
@@ -198,6 +199,7 @@ impl HandlerGuard for TaskGuard {
         info_span!(
             target: "zk_recipes", "task",
             zk.path = self.path(), zk.token = %self.token(), name = self.name(),
+            otel.status_code = Empty,
         )
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use tokio_util::task::AbortOnDropHandle;
+use tracing::field::Empty;
 use tracing::{Span, info_span};
 use zk_client::{Handle, Node, SessionId};
 
@@ -127,7 +128,10 @@ impl HandlerGuard for TimeLeaseGuard {
     type Held = HeldLease;
 
     fn tracing_span(&self) -> Span {
-        info_span!(target: "zk_recipes", "leader", zk.path = self.path(), zk.token = %self.token())
+        info_span!(
+            target: "zk_recipes", "leader",
+            zk.path = self.path(), zk.token = %self.token(), otel.status_code = Empty,
+        )
     }
 
     fn take_held(&mut self) -> HeldLease {
