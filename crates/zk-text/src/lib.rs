@@ -3,10 +3,10 @@
 //! A file is UTF-8, unless a byte order mark says that it is UTF-16. The mark is no part of the
 //! text. Nothing here guesses an encoding, and the data of a znode never passes through this crate.
 
+use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Read};
 
-use encoding_rs::Encoding;
-use encoding_rs_io::DecodeReaderBytesBuilder;
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
 /// What to tell a user about bytes that cannot be decoded.
 pub const UNDECODABLE: &str = "the text is not UTF-8: save the file as UTF-8";
@@ -86,10 +86,45 @@ fn try_decode(file: &[u8]) -> Result<String, std::string::FromUtf8Error> {
     String::from_utf8(utf8)
 }
 
-/// Removes the mark, and converts UTF-16. All other bytes stay as they are.
+/// Removes the mark, and converts UTF-16. Each malformed sequence becomes a [`MALFORMED_BYTE`].
 fn to_utf8(input: impl Read) -> impl BufRead {
-    let mut builder = DecodeReaderBytesBuilder::new();
-    BufReader::new(builder.utf8_passthru(true).strip_bom(true).build(input))
+    BufReader::new(Utf8Reader {
+        input: BufReader::new(input),
+        decoder: Some(UTF_8.new_decoder()),
+        decoded: VecDeque::new(),
+    })
+}
+
+/// It is never valid in UTF-8. A [`REPLACEMENT`] could also be a character of the file.
+const MALFORMED_BYTE: u8 = 0xff;
+
+struct Utf8Reader<R> {
+    input: BufReader<R>,
+    /// `None` after the end of the input.
+    decoder: Option<Decoder>,
+    decoded: VecDeque<u8>,
+}
+
+impl<R: Read> Read for Utf8Reader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.decoded.is_empty()
+            && let Some(decoder) = &mut self.decoder
+        {
+            let input = self.input.fill_buf()?;
+            let is_last = input.is_empty();
+            let mut text = String::with_capacity(8 << 10);
+            let (result, read_bytes) =
+                decoder.decode_to_string_without_replacement(input, &mut text, is_last);
+            self.input.consume(read_bytes);
+            self.decoded.extend(text.as_bytes());
+            match result {
+                DecoderResult::Malformed(..) => self.decoded.push_back(MALFORMED_BYTE),
+                DecoderResult::InputEmpty if is_last => self.decoder = None,
+                DecoderResult::InputEmpty | DecoderResult::OutputFull => {}
+            }
+        }
+        self.decoded.read(buffer)
+    }
 }
 
 #[cfg(test)]
@@ -128,6 +163,32 @@ mod tests {
         assert!(decode(file).ends_with("\u{fffd}\nb"));
         let validity = lines(&file[..]).map(|line| line.unwrap().is_valid);
         assert_eq!(Vec::from_iter(validity), [true, false, true]);
+    }
+
+    #[test]
+    fn malformed_utf_16_spoils_its_line_and_a_written_replacement_does_not() {
+        const LONE_SURROGATE: u16 = 0xd800;
+        let units = [0xfeff, 0xfffd, 0x0a, LONE_SURROGATE, 0x62, 0x0a, 0x63];
+        for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let mut file = Vec::from_iter(units.into_iter().flat_map(to_bytes));
+            let validity =
+                |file: &[u8]| Vec::from_iter(lines(file).map(|line| line.unwrap().is_valid));
+            assert_eq!(validity(&file), [true, false, true]);
+            assert_eq!(decode_exactly(&file), Err(2));
+            file.pop();
+            assert_eq!(validity(&file), [true, false, false]);
+        }
+    }
+
+    #[test]
+    fn a_character_may_span_two_reads() {
+        for file in marked_forms() {
+            for split in 0..file.len() {
+                let (start, end) = file.split_at(split);
+                let lines = lines(start.chain(end)).map(|line| line.unwrap().text);
+                assert_eq!(Vec::from_iter(lines), ["Jürgen", "数据"]);
+            }
+        }
     }
 
     #[test]
