@@ -156,7 +156,8 @@ fn parse_blocks<T: PemObject>(
     path: &Path,
     type_name: &str,
 ) -> Result<Vec<T>, TlsError> {
-    let text = extract_blocks(contents.get(path)).map_err(|cause| TlsError::file(path, cause))?;
+    let text = extract_blocks(path, contents.get(path));
+    let text = text.map_err(|cause| TlsError::file(path, cause))?;
     let blocks: Result<Vec<T>, _> = T::pem_slice_iter(text.as_bytes()).collect();
     // The parser's error may quote a part of a key.
     let blocks = blocks.map_err(|_| TlsError::file(path, "it contains a malformed PEM block"))?;

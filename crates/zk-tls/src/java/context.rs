@@ -350,7 +350,7 @@ fn parse_files(
         None => rustls_native_certs::load_native_certs().certs,
     };
     let parse_lists = |path: &PathBuf| {
-        let lists = RevocationList::parse_all(contents.get(path));
+        let lists = RevocationList::parse_all(path, contents.get(path));
         lists
             .map(Arc::from)
             .map_err(|error| TlsError::file(path, error))
@@ -380,7 +380,7 @@ fn parse_store(store: &StoreFile, contents: &FileContents) -> Result<StoreEntrie
         None => &store.password,
     };
     let parse = |path: &Path| {
-        let entries = StoreEntries::parse(contents.get(path), password);
+        let entries = StoreEntries::parse(path, contents.get(path), password);
         entries.map_err(|problem| TlsError::file(path, problem))
     };
     let mut entries = parse(&store.path)?;

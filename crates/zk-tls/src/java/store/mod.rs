@@ -8,6 +8,8 @@ mod password;
 mod pem;
 mod pkcs12;
 
+use std::path::Path;
+
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::java::certificate::parse_certificate;
@@ -42,7 +44,7 @@ enum CertificateRole {
 
 impl StoreEntries {
     /// The error is a text for the operator.
-    pub(crate) fn parse(content: &[u8], password: &str) -> Result<Self, String> {
+    pub(crate) fn parse(path: &Path, content: &[u8], password: &str) -> Result<Self, String> {
         let mut entries = Self::default();
         if content.starts_with(&JKS_MAGIC) {
             jks::read(content, password, &mut entries)?;
@@ -53,7 +55,7 @@ impl StoreEntries {
         } else if content.first() == Some(&SEQUENCE) && str::from_utf8(content).is_err() {
             pkcs12::read(content, password, &mut entries)?;
         } else {
-            pem::read(content, password, &mut entries)?;
+            pem::read(path, content, password, &mut entries)?;
         }
         Ok(entries)
     }

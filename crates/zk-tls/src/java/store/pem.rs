@@ -1,5 +1,7 @@
 //! PEM: keys and certificates in any order, with any text between them.
 
+use std::path::Path;
+
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, PrivateSec1KeyDer};
 
 use super::password::try_password;
@@ -9,8 +11,13 @@ use crate::pem_blocks::extract_blocks;
 const CANNOT_DECRYPT: &str = "the password of the key is wrong, or its cipher is not supported; \
     convert it with: openssl pkcs8 -topk8 -v2 aes-256-cbc -in FILE";
 
-pub(super) fn read(content: &[u8], password: &str, into: &mut StoreEntries) -> Result<(), String> {
-    let blocks = parse_blocks(content)?;
+pub(super) fn read(
+    path: &Path,
+    content: &[u8],
+    password: &str,
+    into: &mut StoreEntries,
+) -> Result<(), String> {
+    let blocks = parse_blocks(path, content)?;
     if blocks.is_empty() {
         return Err("it is not in PEM, PKCS12 or JKS".to_owned());
     }
@@ -35,8 +42,8 @@ pub(super) fn read(content: &[u8], password: &str, into: &mut StoreEntries) -> R
     Ok(())
 }
 
-pub(crate) fn parse_blocks(content: &[u8]) -> Result<Vec<pem::Pem>, String> {
+pub(crate) fn parse_blocks(path: &Path, content: &[u8]) -> Result<Vec<pem::Pem>, String> {
     // The parser's error may quote a part of a key.
-    let blocks = pem::parse_many(extract_blocks(content)?);
+    let blocks = pem::parse_many(extract_blocks(path, content)?);
     blocks.map_err(|_| "it contains a malformed PEM block".to_owned())
 }

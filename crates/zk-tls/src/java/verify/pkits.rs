@@ -189,7 +189,7 @@ impl Case {
     fn parse_lists(&self) -> Result<Vec<RevocationList>, String> {
         let mut lists = Vec::new();
         for der in &self.lists {
-            lists.extend(RevocationList::parse_all(der)?);
+            lists.extend(RevocationList::parse_all("list.crl".as_ref(), der)?);
         }
         Ok(lists)
     }

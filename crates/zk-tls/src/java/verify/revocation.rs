@@ -1,6 +1,7 @@
 //! Certificate revocation lists (RFC 5280 §5).
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use rustls::CertificateError;
 use x509_parser::num_bigint::BigUint;
@@ -31,8 +32,8 @@ pub(crate) struct RevocationList {
 
 impl RevocationList {
     /// Reads lists in PEM, or one in DER. The error is a text for the operator.
-    pub(crate) fn parse_all(content: &[u8]) -> Result<Vec<Self>, String> {
-        let blocks = parse_blocks(content)?;
+    pub(crate) fn parse_all(path: &Path, content: &[u8]) -> Result<Vec<Self>, String> {
+        let blocks = parse_blocks(path, content)?;
         let blocks = blocks.iter().filter(|block| block.tag() == "X509 CRL");
         let mut lists: Vec<_> = blocks.map(pem::Pem::contents).collect();
         if lists.is_empty() {
