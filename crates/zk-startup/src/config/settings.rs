@@ -108,6 +108,7 @@ pub(super) fn collect_settings(
         }
     }
     remove_tls_ports(&mut given, warnings);
+    resolve_empty_hosts(&mut given, warnings);
     let winners = select_by_precedence(&given, warnings);
     let mut ignored_protections = BTreeSet::new();
     for setting in misplaced {
@@ -127,7 +128,16 @@ pub(super) fn collect_settings(
         ));
     }
     let mut effective = Vec::new();
+    let has_exporter = winners.iter().any(|winner| {
+        winner.name == "metricsProvider.className"
+            && winner.text == table::PROMETHEUS_PROVIDER_CLASS
+    });
     for winner in winners {
+        if winner.is_unset(has_exporter) {
+            let (origin, spelling) = (&winner.origin, &winner.spelling);
+            warnings.push(format!("{origin}: {spelling} is empty; using the default"));
+            continue;
+        }
         effective.extend(winner.validate(warnings)?);
         if winner.name == table::IGNORED_AUTH_KEY {
             ignored_protections.insert(winner.key.name);
@@ -157,6 +167,20 @@ fn remove_tls_ports(given: &mut [RawSetting], warnings: &mut Vec<String>) {
                 setting.origin, setting.name
             ));
             setting.text = line.trim_end_matches(';').to_owned();
+        }
+    }
+}
+
+/// For Java, an empty host is the loopback address. The default would open a port to all hosts.
+fn resolve_empty_hosts(given: &mut [RawSetting], warnings: &mut Vec<String>) {
+    const LOOPBACK: &str = "127.0.0.1";
+    for setting in given {
+        if setting.key.format == ValueFormat::Host && setting.text.is_empty() {
+            warnings.push(format!(
+                "{}: {} is empty, which means {LOOPBACK}",
+                setting.origin, setting.spelling
+            ));
+            LOOPBACK.clone_into(&mut setting.text);
         }
     }
 }
@@ -311,6 +335,30 @@ impl RawSetting {
         }))
     }
 
+    /// Whether a template has rendered an unset variable, with which Apache's server starts.
+    fn is_unset(&self, has_exporter: bool) -> bool {
+        if !self.text.is_empty() || self.origin == SettingOrigin::CommandLine {
+            return false;
+        }
+        match self.name.strip_prefix("metricsProvider.") {
+            // Only the exporter reads these keys.
+            Some(name) => !has_exporter && name != "className",
+            // `validate` reads the other properties as Java does.
+            None if self.is_property() => {
+                table::is_protection(self.key) || matches!(self.key.status, KeyHandling::Refused(_))
+            }
+            None => self.name == "oraclePath",
+        }
+    }
+
+    /// Whether Apache's server keeps the setting as a system property, without a check.
+    fn is_property(&self) -> bool {
+        // Apache's parser checks this property if it is in the file.
+        let is_checked = self.name == "multiAddress.enabled"
+            && matches!(self.origin, SettingOrigin::File { .. });
+        !is_checked && !matches!(self.key.source, KeySource::File | KeySource::Extension)
+    }
+
     /// Java reads an invalid system property as `false`, or uses its default. So does this server,
     /// unless the key protects something.
     fn replace_invalid_value(
@@ -322,12 +370,8 @@ impl RawSetting {
         let text = if is_secret { HIDDEN_VALUE } else { &self.text };
         let expected = key.format.describe_expected(&self.text);
         let message = format!("{spelling}={text}: expected {expected}");
-        // Apache's parser checks this property if it is in the file.
-        let is_checked =
-            self.name == "multiAddress.enabled" && matches!(origin, SettingOrigin::File { .. });
-        let is_property =
-            !is_checked && !matches!(key.source, KeySource::File | KeySource::Extension);
-        if !is_property || table::is_protection(key) || *origin == SettingOrigin::CommandLine {
+        if !self.is_property() || table::is_protection(key) || *origin == SettingOrigin::CommandLine
+        {
             return Err(invalid(origin, message));
         }
         let is_switch = key.format == ValueFormat::Bool;

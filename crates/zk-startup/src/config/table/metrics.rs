@@ -8,7 +8,7 @@ use crate::config::format::ValueFormat::{Bool, Host, Names, OneOf, Text};
 use crate::config::key::KeySource::File;
 use crate::config::key::{ConfigKey, KeysWithoutEffect, key};
 
-const PROMETHEUS_PROVIDER_CLASS: &str =
+pub(in crate::config) const PROMETHEUS_PROVIDER_CLASS: &str =
     "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider";
 
 #[rustfmt::skip]

@@ -17,6 +17,7 @@ mod tls;
 mod tree;
 
 pub(super) use auth::{ENSEMBLE_PROVIDER, IGNORED_AUTH_KEY, SASL_PROVIDER, X509_PROVIDER};
+pub(super) use metrics::PROMETHEUS_PROVIDER_CLASS;
 
 use super::key::{ConfigKey, KeyHandling, KeysWithoutEffect, PROPERTY_PREFIX, key};
 use std::sync::LazyLock;

@@ -132,6 +132,24 @@ fn has_the_effect_of_its_status_from_each_of_its_sources() {
     }
 }
 
+/// Templates render an unset variable in this way.
+#[test]
+fn may_be_empty_if_apache_keeps_it_as_a_system_property() {
+    let is_property = |key: &&ConfigKey| {
+        !matches!(key.source, KeySource::File | KeySource::Extension)
+            && key.name != "multiAddress.enabled"
+    };
+    for key in table::keys().filter(is_property) {
+        let file = format!("{MINIMAL_CONFIG}{}=\n", sample_key_name(key));
+        let sources = TestSources {
+            file: &file,
+            ..EMPTY_SOURCES
+        };
+        let loaded = sources.load();
+        loaded.unwrap_or_else(|error| panic!("{}: {error}", key.name));
+    }
+}
+
 fn assert_key_handled(
     key: &ConfigKey,
     name: &str,

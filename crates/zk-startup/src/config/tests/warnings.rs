@@ -146,3 +146,18 @@ fn an_error_keeps_the_warning_that_explains_it() {
          warning: zoo.cfg:1: datadir is not a known key and has no effect: did you mean dataDir?"
     );
 }
+
+#[test]
+fn an_empty_value_never_opens_a_port_further_than_apaches_server_does() {
+    let loaded = load("clientPortAddress=\nmetricsProvider.httpsPort=\noraclePath=\n").unwrap();
+    assert_effective(&loaded, "clientPortAddress", "127.0.0.1", "zoo.cfg:3");
+    let empty_count = loaded
+        .warnings
+        .iter()
+        .filter(|text| text.contains("is empty"));
+    assert_eq!(empty_count.count(), 3, "{:?}", loaded.warnings);
+
+    let provider = table::PROMETHEUS_PROVIDER_CLASS;
+    let lines = format!("metricsProvider.className={provider}\nmetricsProvider.httpsPort=\n");
+    assert!(load_error(&lines).contains("httpsPort=: expected"));
+}
