@@ -36,6 +36,7 @@ mod version;
 pub use access::describe_access;
 pub use error::ServerError;
 pub use lifecycle::dry_run::check_start;
+pub use lifecycle::liveness::LivenessCheck;
 pub use lifecycle::local_ensemble::{LocalMember, local_ensemble};
 pub use lifecycle::server::{RunningServer, Server, ServerBuilder};
 pub use lifecycle::status::ServerStatus;

@@ -4,6 +4,8 @@
     reason = "a binary reads its environment and ends its process"
 )]
 
+mod systemd;
+
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::{self, Write as _};
@@ -265,20 +267,13 @@ fn start_foreground(
         warn!("{warning}");
     }
     // A member is ready before it has a leader. Otherwise the start of the first one would fail.
-    let started = |_: &[_]| notify_systemd(NotifyState::Ready);
+    let started = |_: &[_]| systemd::notify(&NotifyState::Ready);
     serve(
         vec![Server::builder().config(loaded.config)],
         threads,
         log,
         started,
     )
-}
-
-/// Does nothing unless a unit with `Type=notify` has started the binary.
-fn notify_systemd(state: NotifyState<'_>) {
-    if let Err(error) = sd_notify::notify(&[state]) {
-        warn!(%error, "cannot send a notification to systemd");
-    }
 }
 
 fn system_error(what: &'static str) -> impl FnOnce(io::Error) -> ServerError {
@@ -521,13 +516,15 @@ fn serve(
             _ = terminate.recv() => return Ok(ExitCode::SUCCESS),
             _ = interrupt.recv() => return Ok(ExitCode::SUCCESS),
         }
+        let liveness_checks = servers.iter().map(RunningServer::liveness_check).collect();
         tokio::select! {
             ended = run_until_first_exit(&mut servers, started) => ended?,
+            never = systemd::feed_watchdog(liveness_checks) => match never {},
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}
         }
         info!("stopping; send the signal again to stop at once");
-        notify_systemd(NotifyState::Stopping);
+        systemd::notify(&NotifyState::Stopping);
         log.begin_stop();
         let stopping = servers.into_iter().map(RunningServer::shutdown);
         tokio::select! {

@@ -109,6 +109,39 @@ fn write_config(dir: &Path, data: &Path, lines: &str) -> String {
     config.to_str().unwrap().to_owned()
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn systemd_gets_each_state_and_the_pings_of_its_watchdog_at_either_kind_of_socket() {
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+    let dir = tempdir().unwrap();
+    let name = dir.path().join("notify").display().to_string();
+    for (variable, address) in [
+        (name.clone(), SocketAddr::from_pathname(&name)),
+        (format!("@{name}"), SocketAddr::from_abstract_name(&name)),
+    ] {
+        let manager = UnixDatagram::bind_addr(&address.unwrap()).unwrap();
+        manager.set_read_timeout(Some(WAIT_MAX)).unwrap();
+        let wait_for = |state: &str| {
+            let mut message = [0; 64];
+            while !message.starts_with(state.as_bytes()) {
+                manager.recv(&mut message).unwrap();
+            }
+        };
+        let mut command = server_command();
+        command.env("NOTIFY_SOCKET", variable);
+        command.env("WATCHDOG_USEC", "400000");
+        let (mut child, ..) = start_foreground_with(command, dir.path(), "");
+        for state in ["READY=1", "WATCHDOG=1", "WATCHDOG=1"] {
+            wait_for(state);
+        }
+        kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+        wait_for("STOPPING=1");
+        assert!(child.wait().unwrap().success());
+    }
+}
+
 /// This can happen in a container whose log driver stops reading for a while.
 /// Starts a server whose log is a pipe, and reads the log only until the server serves.
 fn start_with_unread_log(

@@ -2,6 +2,7 @@
 
 pub(crate) mod dry_run;
 pub(crate) mod instance;
+pub(crate) mod liveness;
 pub(crate) mod local_ensemble;
 pub(crate) mod recovery;
 pub(crate) mod restore;

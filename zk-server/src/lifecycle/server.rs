@@ -14,6 +14,7 @@ use crate::clock::ServerClock;
 use crate::config::{Config, Membership};
 use crate::error::ServerError;
 use crate::lifecycle::instance::{InstanceEnvironment, ServerInstance};
+use crate::lifecycle::liveness::LivenessCheck;
 use crate::lifecycle::status::ServerStatus;
 use crate::lifecycle::supervisor::Supervisor;
 use crate::peers::PeerListeners;
@@ -147,6 +148,7 @@ impl ServerBuilder {
             environment,
             admin: admin.await,
             restores,
+            current: watch::Sender::new(Arc::downgrade(&instance.server)),
         };
         let [local_addr, secure_addr] = instance.local_addrs;
         Ok(RunningServer {
@@ -155,6 +157,7 @@ impl ServerBuilder {
             admin_addr: supervisor.admin.address,
             metrics_addr: instance.metrics_addr,
             status: supervisor.environment.status.subscribe(),
+            liveness_check: LivenessCheck(supervisor.current.subscribe()),
             stop: supervisor.environment.stop.clone(),
             task: Some(supervisor.spawn(instance)),
         })
@@ -169,6 +172,7 @@ pub struct RunningServer {
     admin_addr: Option<SocketAddr>,
     metrics_addr: Option<SocketAddr>,
     status: watch::Receiver<ServerStatus>,
+    liveness_check: LivenessCheck,
     stop: CancellationToken,
     task: Option<JoinHandle<Result<(), ServerError>>>,
 }
@@ -245,6 +249,15 @@ impl RunningServer {
     pub async fn shutdown(mut self) -> Result<(), ServerError> {
         self.stop.cancel();
         self.wait().await
+    }
+}
+
+#[doc(hidden)]
+impl RunningServer {
+    /// Shows whether the server's main loop runs.
+    #[must_use]
+    pub fn liveness_check(&self) -> LivenessCheck {
+        self.liveness_check.clone()
     }
 }
 

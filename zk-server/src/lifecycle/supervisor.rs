@@ -2,16 +2,17 @@
 //! [restore](crate::lifecycle::restore). The admin server runs throughout, so that it can report
 //! the result.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{error, info};
 
 use crate::admin::AdminServer;
 use crate::config::Config;
+use crate::context::ServerContext;
 use crate::error::ServerError;
 use crate::lifecycle::instance::{InstanceEnd, InstanceEnvironment, ServerInstance};
 use crate::lifecycle::restore::{RestoreRequest, write_backup};
@@ -22,6 +23,8 @@ pub(crate) struct Supervisor {
     pub(crate) environment: InstanceEnvironment,
     pub(crate) admin: AdminServer,
     pub(crate) restores: mpsc::Receiver<RestoreRequest>,
+    /// The context of the latest instance.
+    pub(crate) current: watch::Sender<Weak<ServerContext>>,
 }
 
 impl Supervisor {
@@ -82,6 +85,7 @@ impl Supervisor {
         stats.restore_errors.store(written.is_err().into(), Relaxed);
         self.admin
             .route_to(&instance.server, instance.console_routes());
+        self.current.send_replace(Arc::downgrade(&instance.server));
         // If the client has disconnected, the log has the result.
         _ = reply.send(written);
         Ok(instance)
