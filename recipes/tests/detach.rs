@@ -8,6 +8,7 @@ use zk_recipes::{
     Config, ConfigStore, Group, Guard, LeaderLatch, LossReason, Mutex, PersistentNode, Queue,
     Semaphore, WorkerIds,
 };
+use zk_testkit::Direction;
 
 use crate::common::{
     LOCK_DIR, client_builder, or_timeout, poll_then_drop, start_direct_and_proxied,
@@ -93,4 +94,20 @@ async fn a_session_whose_lock_cannot_be_deleted_is_not_handed_over() {
         let refusal = token.err().map(|error| error.kind().clone());
         assert_eq!(refusal, holds_lock.then_some(ErrorKind::Timeout));
     }
+}
+
+#[tokio::test]
+async fn a_persistent_node_stays_although_its_task_ends_while_the_detach_waits_for_replies() {
+    let (_server, zk, old) = start_direct_and_proxied().await;
+    let node = PersistentNode::new(&old.zk, "/node", "");
+    node.ready().await.unwrap();
+    let paused = old.proxy.pause_frames(Direction::ToClient);
+    let _unanswered = old.zk.sync("/").submit();
+    let resume_after_task = async {
+        assert!(node.ended().await.is_closed());
+        drop(paused);
+    };
+    let detach = or_timeout(old.zk.clone().detach(Duration::MAX));
+    tokio::join!(detach, resume_after_task).0.unwrap();
+    assert!(zk.exists("/node").await.unwrap().is_some());
 }

@@ -147,7 +147,10 @@ impl KeepAliveNode {
             let Err(error) = task.run(check).await else {
                 return Ok(task.node.zip(task.first_czxid));
             };
-            if !error.is_closed() {
+            if error.is_closed() {
+                // A drop would delete the znode from a session that is being detached.
+                let _kept = task.node.take().map(OwnedNode::keep);
+            } else {
                 warn!(path = task.spec.path, %error, "the znode is no longer kept alive");
             }
             task.status
