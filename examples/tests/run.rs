@@ -3,8 +3,11 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use hickory_server::proto::op::{Edns, Message, Query, ResponseCode};
+use hickory_server::proto::rr::{DNSClass, RecordType};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
+use tokio::net::UdpSocket;
 use tokio::process::{Child, ChildStdout, Command};
 use zk_testkit::{OpCode, TestServer};
 
@@ -268,6 +271,37 @@ async fn dns_answers_contain_only_working_hosts() {
         read_until(&mut lines, text).await;
     }
     assert_exits_successfully(child).await;
+}
+
+#[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "a DNS client opens a socket")]
+async fn the_dns_server_answers_only_for_its_zone_class_and_edns_version() {
+    let server = TestServer::start().await.unwrap();
+    let arguments = [&*server.connect_string(), "dns", "0"];
+    let (_child, mut lines) = start_example(env!("CARGO_BIN_EXE_ddns"), &arguments);
+    let line = read_until(&mut lines, "answers at port").await;
+    let port = line.rsplit(' ').next().unwrap();
+    let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    socket.connect(format!("127.0.0.1:{port}")).await.unwrap();
+    for (name, class, edns_version, code) in [
+        ("example.com.", DNSClass::IN, 0, ResponseCode::NoError),
+        ("a.EXAMPLE.com.", DNSClass::IN, 0, ResponseCode::NXDomain),
+        ("example.org.", DNSClass::IN, 0, ResponseCode::Refused),
+        ("example.com.", DNSClass::CH, 0, ResponseCode::Refused),
+        ("example.com.", DNSClass::IN, 1, ResponseCode::BADVERS),
+    ] {
+        let mut question = Query::query(name.parse().unwrap(), RecordType::A);
+        question.set_query_class(class);
+        let mut query = Message::query();
+        query.add_query(question);
+        query.edns.insert(Edns::new()).set_version(edns_version);
+        socket.send(&query.to_vec().unwrap()).await.unwrap();
+        let mut datagram = Vec::with_capacity(512);
+        let received = tokio::time::timeout(WAIT_TIMEOUT, socket.recv_buf(&mut datagram));
+        received.await.unwrap().unwrap();
+        let answer = Message::from_vec(&datagram).unwrap().metadata;
+        assert_eq!(u16::from(answer.response_code), u16::from(code), "{name}");
+    }
 }
 
 #[tokio::test]
