@@ -136,11 +136,11 @@ check_extra_settings() {
     done
 }
 
-# zk doctor and the web console use these words. A line in zoo.cfg would replace the user's flag.
+# zk doctor, zk top and the web console use these words. A line in zoo.cfg would replace the user's flag.
 print_default_whitelist() {
     local flags
     flags=$(env && cat "$ZOO_CONF_DIR"/{zookeeper-env.sh,java.env} 2>/dev/null) || true
-    [[ $flags == *4lw.commands.whitelist* ]] || echo srvr,ruok,mntr,conf,hash
+    [[ $flags == *4lw.commands.whitelist* ]] || echo srvr,ruok,mntr,conf,hash,load
 }
 
 print_if_set() {

@@ -1,3 +1,3 @@
 #!/usr/bin/env bash
-# zk accepts the arguments of Apache's zkCli.sh.
-exec zk --exit-as-zkcli "$@"
+# With this flag, zk also prints what Apache's zkCli.sh prints.
+exec zk --as-zkcli "$@"

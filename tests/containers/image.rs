@@ -68,7 +68,9 @@ async fn a_container_that_can_write_only_to_its_volumes_becomes_healthy_and_stop
         let status = exec_script(&server, "zkServer.sh status").await;
         assert_eq!(status, "Mode: standalone");
         exec_script(&server, "zkCli.sh -server localhost create /a hello").await;
-        assert_eq!(exec_script(&server, "zkCli.sh get /a").await, "hello");
+        let data = exec_script(&server, "zkCli.sh get /a | tail -n 1").await;
+        assert_eq!(data, "hello");
+        exec_script(&server, "zk top").await;
         let answer = exec_script(&server, "echo srvr | nc localhost 2181").await;
         assert!(answer.contains("Mode: standalone"), "{answer}");
         server.stop().await.unwrap();

@@ -3,8 +3,10 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::iter::zip;
 use std::process::{Command, Stdio};
 
+use zk_testkit::ReservedPort;
 use zk_tests::ServerKind::{self, Ours};
 use zk_tests::{Ensemble, EnsembleSettings, GuidePage, PeerType, binary_path, read_synced_tree};
 
@@ -237,6 +239,49 @@ fn unsafe_changes_are_refused() {
     ensemble.spawn(4);
     run_command(&mut member_command(&ensemble, &["replace", "3", &line]), "");
     assert_voters(&ensemble, &[1, 2, 4]);
+}
+
+/// As in the tutorials for one machine, each `zoo.cfg` has its own `clientPort`.
+#[tokio::test]
+async fn a_member_is_removed_although_all_share_a_host_and_their_lines_have_no_client_port() {
+    let directory = tempfile::tempdir().unwrap();
+    let ports = [(); 3].map(|()| [(); 3].map(|()| ReservedPort::new().unwrap()));
+    let numbers = ports
+        .each_ref()
+        .map(|ports| ports.each_ref().map(ReservedPort::number));
+    let mut shared_lines = "initLimit=30\nsyncLimit=10\nreconfigEnabled=true\n".to_owned();
+    shared_lines.push_str("skipACL=yes\nstandaloneEnabled=false\nadmin.enableServer=false\n");
+    for (id, [_, quorum, election]) in zip(1.., numbers) {
+        shared_lines.push_str(&format!("server.{id}=127.0.0.1:{quorum}:{election}\n"));
+    }
+    let mut servers = Vec::new();
+    for (id, [client, ..]) in zip(1.., numbers) {
+        let data = directory.path().join(id.to_string());
+        fs::create_dir(&data).unwrap();
+        fs::write(data.join("myid"), id.to_string()).unwrap();
+        let own_lines = format!("dataDir={}\nclientPort={client}\n", data.display());
+        fs::write(data.join("zoo.cfg"), own_lines + &shared_lines).unwrap();
+        let mut server = tokio::process::Command::new(binary_path("zk-server"));
+        server.arg("start-foreground").arg(data.join("zoo.cfg"));
+        servers.push(server.kill_on_drop(true).spawn().unwrap());
+    }
+    let addresses = numbers.map(|[client, ..]| format!("127.0.0.1:{client}"));
+    let zk = |servers: &str, line: &str| {
+        let mut zk = Command::new(binary_path("zk"));
+        zk.args(["--waitforconnection", "--server", servers]);
+        zk.args(line.split(' '));
+        zk
+    };
+    for address in &addresses {
+        run_command(&mut zk(address, "ls /"), "");
+    }
+
+    let refused = zk(&addresses[0], "member remove 1").output().unwrap();
+    let errors = String::from_utf8_lossy(&refused.stderr);
+    assert!(errors.contains("all members in --server"), "{errors}");
+    run_command(&mut zk(&addresses.join(","), "member remove 1"), "");
+    let (members, _) = run_command(&mut zk(&addresses[1], "config"), "");
+    assert!(members.starts_with("server.2="), "{members}");
 }
 
 #[test]

@@ -8,7 +8,8 @@ use std::process::Command;
 
 use serde_json::Value;
 use zk_tests::{
-    APACHE_CLASS_PATH, ServerKind, ServerProcess, compile_java, golden_directory, java_command,
+    APACHE_CLASS_PATH, ServerKind, ServerProcess, binary_path, compile_java, golden_directory,
+    java_command,
 };
 
 use super::protection::{Deployment, Protection};
@@ -29,6 +30,32 @@ fn zkcli_prints_the_same_at_either_server() {
     assert_eq!(ours.events, apache.events);
     assert!(apache.lines.contains(&String::from("Sync is OK")));
     assert_eq!(apache.events.len(), 9, "{:#?}", apache.events);
+}
+
+#[test]
+fn the_zkcli_of_the_image_prints_what_apaches_prints() {
+    // These print a version, a usage text, or the own words of zk about a malformed ACL.
+    let has_own_text = |line: &&str| {
+        ["version", "nonsense", "create /c none acl"].contains(line) || line.starts_with("reconfig")
+    };
+    let script = include_str!("../scripts/zkcli.txt").lines();
+    let script = Vec::from_iter(script.filter(|line| !has_own_text(line))).join("\n") + "\n";
+    let mut own_command = Command::new(binary_path("zk"));
+    own_command.arg("--as-zkcli");
+    let [ours, apache] = [own_command, Command::new(ZKCLI)].map(|mut command| {
+        let directory = tempfile::tempdir().unwrap();
+        let deployment = Deployment::new(directory.path(), Protection::None).without_pings();
+        let server = ServerProcess::start(ServerKind::Ours, &deployment.settings);
+        let address = deployment.address(&server).to_string();
+        command.args(["-server", &address]);
+        let script = script.replace("ADDRESS", &address);
+        ZkCliOutput::parse(&run_command(&mut command, &script))
+    });
+    assert_eq!(ours.lines, apache.lines);
+    assert_eq!(ours.errors, apache.errors);
+    // Debian's version prints no zxid.
+    let events = ours.events.iter().map(|line| line.split(" zxid: ").next());
+    assert_eq!(Vec::from_iter(events.flatten()), apache.events);
 }
 
 #[test]

@@ -240,6 +240,12 @@ impl Error {
         // Apache's server gives this code for any exception.
         let lacks_persistent_watches =
             op == OpCode::ADD_WATCH && kind == ErrorKind::Server(ErrorCode::MARSHALLING_ERROR);
+        // The client chooses between these two, so its user sees the name that Apache's has.
+        let op = if op == OpCode::PAGE {
+            OpCode::GET_CHILDREN2
+        } else {
+            op
+        };
         Self(Box::new(ErrorDetails {
             op,
             path,

@@ -34,9 +34,6 @@ use crate::verbs::Verb;
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) options: GlobalOptions,
-    /// Exit with the code of a script's last line, as zkCli does, even if an earlier one failed
-    #[arg(long, hide = true)]
-    pub(crate) exit_as_zkcli: bool,
     #[command(subcommand)]
     pub(crate) command: Option<CliCommand>,
 }

@@ -139,7 +139,10 @@ impl EnsembleAccess {
         builder.connect().await.map_err(describe_session_error)
     }
 
-    async fn read_identity_in_session(&self, address: &Address) -> SurveyResult<MemberIdentity> {
+    pub(crate) async fn read_identity_in_session(
+        &self,
+        address: &Address,
+    ) -> SurveyResult<MemberIdentity> {
         let zk = self.open_session(address).await?;
         let session_id = zk.session().id();
         let node = timeout(self.wait_max, zk.get(CONFIG_PATH)).await;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 
+use clap::error::ContextKind;
 use serde_json::{Value, json};
 use zk_client::{ErrorCode, ErrorKind, OpCode, Outcome};
 use zk_proto::path::parent_of;
@@ -11,6 +12,7 @@ use crate::output::{escape_json, escape_lines, stderr};
 use crate::session::CONFIG_PATH;
 use crate::shell::words::as_argument;
 use crate::verbs::dump::SYSTEM_PATH;
+use crate::zkcli::{self, ZkCliError};
 
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
@@ -45,6 +47,9 @@ pub(crate) enum CliError {
     /// A watch ended.
     #[error(transparent)]
     WatchEnd(#[from] zk_client::WatchEnd),
+    /// An error that only `zkCli.sh` has.
+    #[error(transparent)]
+    ZkCli(#[from] ZkCliError),
     /// ^C was pressed.
     #[error("interrupted")]
     Interrupted,
@@ -71,6 +76,11 @@ impl From<zk_recipes::Error> for CliError {
 /// Keeps the message of the command line parser, without its prefix `error:`.
 impl From<clap::Error> for CliError {
     fn from(error: clap::Error) -> Self {
+        if let Some(word) = error.get(ContextKind::InvalidSubcommand)
+            && zkcli::is_active()
+        {
+            return ZkCliError::UnknownCommand(word.to_string()).into();
+        }
         let text = error.to_string();
         let text = text.strip_prefix("error: ").unwrap_or(&text).trim_end();
         Self::Usage(text.to_owned())
@@ -86,6 +96,7 @@ impl CliError {
     /// The exit code, as listed in `zk --help`.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
+            _ if zkcli::is_active() => zkcli::exit_code(self),
             Self::Usage(_) => 2,
             Self::Client(error) if is_usage_error(error.kind()) => 2,
             Self::Client(error) if is_connection_error(error.kind()) => 3,
@@ -100,8 +111,17 @@ impl CliError {
             | Self::NodeMissing(_)
             | Self::ChrootMissing(_)
             | Self::NotALock(_)
+            | Self::ZkCli(_)
             | Self::Io(_)
             | Self::Other(_) => 1,
+        }
+    }
+
+    /// Whether a client has found no server that opens a session.
+    pub(crate) fn is_unreachable(&self) -> bool {
+        match self {
+            Self::Client(error) => is_connection_error(error.kind()),
+            other => matches!(other, Self::Unreachable(_) | Self::TlsFailed(_)),
         }
     }
 
@@ -160,6 +180,7 @@ impl CliError {
             Self::Usage(_)
             | Self::InvalidData(_)
             | Self::NoServingServer
+            | Self::ZkCli(_)
             | Self::Interrupted
             | Self::Io(_)
             | Self::Other(_) => None,
@@ -192,6 +213,9 @@ impl CliError {
     pub(crate) fn report(&self, json: bool) {
         if json {
             return print_json_to_stderr(&self.to_json());
+        }
+        if zkcli::is_active() {
+            return zkcli::report(self);
         }
         print_to_stderr(format_args!("zk: {self}"));
         if let Some(hint) = self.hint() {
@@ -401,7 +425,7 @@ fn is_system_change(error: &zk_client::Error) -> bool {
         && (is_create(op) || matches!(op, OpCode::DELETE | OpCode::SET_DATA | OpCode::SET_ACL))
 }
 
-fn is_create(op: OpCode) -> bool {
+pub(crate) fn is_create(op: OpCode) -> bool {
     matches!(
         op,
         OpCode::CREATE | OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL

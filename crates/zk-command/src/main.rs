@@ -31,6 +31,7 @@ mod shell;
 mod signals;
 mod top;
 mod verbs;
+mod zkcli;
 
 use std::net::ToSocketAddrs;
 use std::process::ExitCode;
@@ -55,6 +56,7 @@ use crate::recipes::with_lock::{LockArgs, LockKind, RwlockMode};
 use crate::recipes::{barrier, child_command, cron, with_lock};
 use crate::runtime::{block_on, run_reporting_outages, run_until_ctrl_c};
 use crate::session::CliSession;
+use crate::shell::args::ShellLineVerb;
 use crate::verbs::Verb;
 
 const ONLY_IN_SHELL_MESSAGE: &str =
@@ -66,12 +68,12 @@ fn main() -> ExitCode {
         let result = result.inspect_err(|error| error.report(false));
         return ExitCode::from(result.unwrap_or(EXIT_ZK_FAILED));
     }
-    let words = parse::normalize_zkcli_options(words);
+    let words = parse::normalize_zkcli_options(zkcli::activate_if_requested(words));
     let cli = match Cli::parse_words(&words) {
         Ok(cli) => cli,
-        Err(error) if error.use_stderr() && cli::has_json_flag(&words) => {
+        Err(error) if error.use_stderr() && (cli::has_json_flag(&words) || zkcli::is_active()) => {
             let error = CliError::from(error);
-            error.report(true);
+            error.report(cli::has_json_flag(&words));
             return ExitCode::from(error.exit_code());
         }
         Err(error) => error.exit(),
@@ -81,7 +83,8 @@ fn main() -> ExitCode {
         // Recipes warn about the znodes that they skip, such as a task with invalid JSON.
         let filter = Targets::new()
             .with_target("zk_recipes", LevelFilter::WARN)
-            .with_target("zk_client::security", LevelFilter::WARN);
+            .with_target("zk_client::security", LevelFilter::WARN)
+            .with_target("zk_tls", LevelFilter::WARN);
         let lines = tracing_subscriber::fmt::layer()
             .without_time()
             .with_target(false)
@@ -138,6 +141,12 @@ fn run(cli: Cli) -> Result<u8> {
             verb: Some(ConfigVerb::Follow(args)),
             ..
         })) => block_on(follow::run(&options, args)).map(|()| 0),
+        Some(CliCommand::Verb(verb)) if zkcli::is_active() => {
+            block_on(shell::run_one_verb(&options, ShellLineVerb::Verb(verb)))
+        }
+        Some(CliCommand::Shell(verb)) if zkcli::is_active() => {
+            block_on(shell::run_one_verb(&options, ShellLineVerb::Shell(verb)))
+        }
         Some(CliCommand::Verb(verb)) => block_on(run_verb(&options, verb)).map(|()| 0),
         Some(CliCommand::Lock(args)) => run_with_lock(&options, &args, LockKind::Lock),
         Some(CliCommand::Rwlock(args)) => {
@@ -171,7 +180,7 @@ fn run(cli: Cli) -> Result<u8> {
             run_with_lock(&options, &args.lock, LockKind::Join { members })
         }
         Some(CliCommand::Shell(_)) => usage_error(ONLY_IN_SHELL_MESSAGE),
-        None => block_on(shell::run(&options, cli.exit_as_zkcli)),
+        None => block_on(shell::run(&options)),
     }
 }
 

@@ -10,7 +10,9 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, Stream, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::unconstrained;
-use zk_client::{Client, ClientBuilder, SessionEnd, State, WatchEnd, WatchItem};
+use zk_client::{
+    Client, ClientBuilder, Handle, RetryPolicy, SessionEnd, State, WatchEnd, WatchItem,
+};
 use zk_proto::WatcherType;
 
 use crate::credentials::check_login;
@@ -182,6 +184,11 @@ impl CliSession {
         &self.zk
     }
 
+    /// Like [`chroot_handle`](Self::chroot_handle), for a command that sends many requests.
+    pub(crate) fn bulk_handle(&self) -> Handle {
+        retry_throttled_requests(&self.zk)
+    }
+
     /// The options with which the session was opened.
     pub(crate) const fn options(&self) -> &GlobalOptions {
         &self.options
@@ -245,14 +252,18 @@ impl CliSession {
         });
     }
 
-    /// Removes the watches of a path and returns their number.
-    pub(crate) fn remove_watches(&mut self, path: &str, kind: WatcherType) -> usize {
+    /// Removes the watches of a path and returns their kinds.
+    pub(crate) fn remove_watches(&mut self, path: &str, kind: WatcherType) -> Vec<WatcherType> {
         let matches = |watched: &ActiveWatch| {
             watched.path == path && (kind == WatcherType::Any || watched.kind == kind)
         };
         let removed = self.watches.extract_if(.., |watched| matches(watched));
-        let were_set = removed.map(|watched| watched.source.remove_watch());
-        were_set.filter(|&was_set| was_set).count()
+        let mut kinds = Vec::new();
+        for watched in removed {
+            let was_set = watched.source.remove_watch();
+            kinds.extend(was_set.then_some(watched.kind));
+        }
+        kinds
     }
 
     /// Drops the sender of the event channel, so that the channel ends with the last watch.
@@ -270,4 +281,10 @@ impl CliSession {
         };
         let _ = self.root.close(drain).await;
     }
+}
+
+/// An overloaded server drops single requests of a pipeline. The returned handle sends them again.
+/// A lost connection stays an error.
+pub(crate) fn retry_throttled_requests(zk: &Handle) -> Handle {
+    zk.with_retry(RetryPolicy::default().max_connection_losses(0))
 }

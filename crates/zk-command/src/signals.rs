@@ -16,6 +16,7 @@ pub(crate) struct TerminationSignals {
     interrupt: SignalListener,
     terminate: SignalListener,
     hang_up: SignalListener,
+    quit: SignalListener,
     /// The signal that `next` has returned last.
     pub(crate) received: Option<Signal>,
 }
@@ -26,6 +27,7 @@ impl TerminationSignals {
             interrupt: SignalListener::new(Signal::INT)?,
             terminate: SignalListener::new(Signal::TERM)?,
             hang_up: SignalListener::new(Signal::HUP)?,
+            quit: SignalListener::new(Signal::QUIT)?,
             received: None,
         })
     }
@@ -36,6 +38,7 @@ impl TerminationSignals {
             () = self.interrupt.recv() => Signal::INT,
             () = self.terminate.recv() => Signal::TERM,
             () = self.hang_up.recv() => Signal::HUP,
+            () = self.quit.recv() => Signal::QUIT,
         };
         self.received = Some(signal);
         HAS_RECEIVED_TERMINATION.store(true, Ordering::Relaxed);
@@ -111,7 +114,7 @@ fn read_ignored_signals() -> Option<u128> {
 }
 
 fn probe_ignored_signals() -> u128 {
-    let signals = [Signal::HUP, Signal::INT, Signal::TERM].into_iter();
+    let signals = [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM].into_iter();
     let ignored = signals.filter(|&signal| survives_signal(Command::new("/bin/sh"), signal));
     ignored.map(signal_bit).sum()
 }

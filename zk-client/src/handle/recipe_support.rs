@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use zk_proto::inheritance::{AclInheritance, AclRole};
 use zk_proto::path::parent_of;
-use zk_proto::{Acl, Stat, Zxid};
+use zk_proto::{Acl, OpCode, Request, Response, Stat, Zxid};
 
 use super::{Handle, SessionRef};
 use crate::command::DriverCommand;
@@ -20,6 +20,8 @@ use crate::error::Result;
 use crate::ops::admin::ReadSnapshot;
 use crate::ops::batch_read::{self, NodeReply};
 use crate::ops::owned::OwnedNode;
+use crate::ops::pending::{OverloadPolicy, Pending};
+use crate::ops::read::send_path_request;
 use crate::ops::retry::{Retry, RetryPolicy};
 use crate::ops::stat_condition::StatCondition;
 use crate::ops::write_turns::{self, WriteTurn};
@@ -44,6 +46,26 @@ pub(super) struct RecipeSettings {
 
 #[doc(hidden)]
 impl Handle {
+    /// Whether a znode has Java's `null`, which other reads return as empty data.
+    pub fn has_null_data(&self, path: &str) -> Pending<bool> {
+        let request = |path| Request::GetData { path, watch: false };
+        let is_null = |_: &Self, response| match response {
+            Response::Data(data, _) => Some(data.is_none()),
+            _ => None,
+        };
+        let op = OpCode::GET_DATA;
+        let path = path.to_owned();
+        send_path_request(
+            self.clone(),
+            op,
+            path,
+            None,
+            OverloadPolicy::Wait,
+            request,
+            is_null,
+        )
+    }
+
     /// The runtime for tasks that outlive the call which starts them.
     #[must_use]
     pub fn recipe_runtime(&self) -> &runtime::Handle {

@@ -121,6 +121,7 @@ pub struct Create {
     pub(crate) handle: Handle,
     pub(crate) path: String,
     pub(crate) data: Bytes,
+    has_null_data: bool,
     mode: CreateMode,
     sequential: bool,
     ttl: Option<Duration>,
@@ -296,7 +297,7 @@ impl Create {
             op,
             acl: self.acl_at(&path),
             path,
-            data: Some(self.data.clone()),
+            data: (!self.has_null_data).then(|| self.data.clone()),
             flags: mode.to_flags(),
             ttl_ms,
         }))
@@ -376,6 +377,12 @@ impl Create {
 
 #[doc(hidden)]
 impl Create {
+    /// Stores Java's `null` in place of the data.
+    pub fn with_null_data(mut self) -> Self {
+        self.has_null_data = true;
+        self
+    }
+
     /// Like [`protected`](Self::protected), but with another prefix, for znodes that other
     /// libraries must recognize. The function appends the prefix, with the whole UUID, to a path.
     pub fn protected_as(mut self, prefix: fn(&mut String, &Uuid)) -> Self {
@@ -503,6 +510,7 @@ impl Handle {
             handle: self.clone(),
             path: path.into(),
             data: data.into_data(),
+            has_null_data: false,
             mode: CreateMode::Persistent,
             sequential: false,
             ttl: None,

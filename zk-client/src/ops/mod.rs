@@ -20,7 +20,7 @@ pub(crate) mod pages;
 mod parents;
 pub(crate) mod pending;
 pub(crate) mod pipeline;
-mod read;
+pub(crate) mod read;
 pub(crate) mod read_nodes;
 mod receipt;
 pub(crate) mod retry;

@@ -2,6 +2,7 @@
 #![expect(clippy::disallowed_methods, reason = "it opens sockets")]
 
 use std::collections::BTreeMap;
+use std::iter::zip;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -193,24 +194,55 @@ pub(super) async fn query_voters(
     options: &GlobalOptions,
     config: &EnsembleConfig,
 ) -> Result<VoterStates> {
-    let mut addresses = Vec::new();
+    let mut addresses = BTreeMap::new();
     for (id, server) in config.participants() {
-        addresses.push((id, find_client_address(options, server)?));
+        addresses.insert(id, find_voter_address(options, config, id, server).await?);
     }
-    let queries = addresses.iter().map(async |(id, address)| {
-        if addresses
-            .iter()
-            .any(|other| other.0 != *id && other.1 == *address)
-        {
-            return (
-                *id,
-                Err(format!("{address} may be the client port of another voter")),
-            );
-        }
-        let state = query_serving_server(options, address).await;
-        (*id, state.map_err(|reason| format!("{address}: {reason}")))
+    let queries = addresses.into_iter().map(async |(id, address)| {
+        let Some(address) = address else {
+            let reason = "none of the servers in --server that answer has this id";
+            return (id, Err(reason.to_owned()));
+        };
+        let state = query_serving_server(options, &address).await;
+        (id, state.map_err(|reason| format!("{address}: {reason}")))
     });
     Ok(join_all(queries).await.into_iter().collect())
+}
+
+/// If members share a host and their lines do not tell them apart, the servers in `--server` show
+/// their ids. Returns `None` if none of them has this id.
+async fn find_voter_address(
+    options: &GlobalOptions,
+    config: &EnsembleConfig,
+    id: ServerId,
+    server: &EnsembleServer,
+) -> Result<Option<Address>> {
+    let address = find_client_address(options, server)?;
+    let mut sharing_count = 0;
+    for member in config.servers().values() {
+        sharing_count += usize::from(find_client_address(options, member)? == address);
+    }
+    let access = EnsembleAccess::new(options)?;
+    let named = access.named_addresses();
+    let is_in_line = server.reachable_client_address().as_ref() == Some(&address);
+    let on_host = named.iter().filter(|named| named.host == address.host);
+    if sharing_count == 1 && (is_in_line || on_host.count() <= 1) {
+        return Ok(Some(address));
+    }
+    if named.len() < sharing_count {
+        return Err(anyhow!(
+            "{sharing_count} members share the host {}, and their lines lack their client ports: \
+             list the client ports of all members in --server",
+            address.host
+        )
+        .into());
+    }
+    let identities = named
+        .iter()
+        .map(|named| access.read_identity_in_session(named));
+    let mut identified = zip(named, join_all(identities).await);
+    let found = identified.find(|(_, answer)| answer.as_ref().is_ok_and(|member| member.id == id));
+    Ok(found.map(|(address, _)| address.clone()))
 }
 
 /// The client port of a member. A line contains no TLS port, and may contain no port at all. The

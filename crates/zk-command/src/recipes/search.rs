@@ -23,7 +23,8 @@ const ENTRIES_SHOWN_MAX: usize = 5;
 const DIRECTORIES_IN_FLIGHT_MAX: usize = 64;
 
 pub(crate) async fn print_recipes(session: &CliSession, out: Printer, top: &str) -> Result {
-    let zk = CommandReader::new(session.chroot_handle(), ENTRIES_SHOWN_MAX);
+    let handle = session.bulk_handle();
+    let zk = CommandReader::new(&handle, ENTRIES_SHOWN_MAX);
     let walk = walk_past_refusals(&zk, top, |zk, path| {
         let children = zk.child_pages(path).names();
         async move { Ok(((), children.await?.names)) }

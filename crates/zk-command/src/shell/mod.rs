@@ -16,10 +16,12 @@ pub(crate) mod words;
 use std::io::Write;
 
 use clap::Parser;
+use clap::error::ContextKind;
 use tokio::sync::mpsc;
 use zk_client::{State, WatchItem};
 
-use crate::error::{CliError, Result, usage_error};
+use crate::cli::Cli;
+use crate::error::{CliError, Result, print_notice, usage_error};
 use crate::options::GlobalOptions;
 use crate::output::{EventOutput, MessageOutput, Printer, TextOrJson};
 use crate::parse::normalize_zkcli_options;
@@ -27,6 +29,7 @@ use crate::runtime::{run_reporting_outages, run_until_ctrl_c};
 use crate::session::{self, CliSession};
 use crate::signals::wait_for_ctrl_c;
 use crate::verbs::{self, Verb};
+use crate::zkcli::{self, ZkCliError};
 use args::{OnOff, ShellLine, ShellLineVerb, ShellVerb};
 use complete::CompletionHandle;
 use editor::{EditorInput, LineEditor, is_comment};
@@ -39,6 +42,8 @@ struct Shell {
     options: GlobalOptions,
     out: Printer,
     session: Option<CliSession>,
+    /// Whether the last attempt to connect has failed.
+    is_unreachable: bool,
     events: mpsc::Sender<WatchItem>,
     prints_watches: bool,
     history: Vec<String>,
@@ -53,21 +58,12 @@ enum ShellControlFlow {
 }
 
 /// Reads and runs lines until the end of the input. Returns the exit code of a script's last line
-/// that has failed. At a terminal, or if only the last line counts, it returns that of the last
-/// line.
-pub(crate) async fn run(options: &GlobalOptions, only_last_line_counts: bool) -> Result<u8> {
+/// that has failed. At a terminal, or as `zkCli.sh`, it returns that of the last line.
+pub(crate) async fn run(options: &GlobalOptions) -> Result<u8> {
     let (events, mut watched) = mpsc::channel(session::QUEUED_EVENTS_MAX);
-    let mut shell = Shell {
-        options: options.clone(),
-        out: Printer::new(options.json),
-        session: None,
-        events,
-        prints_watches: true,
-        history: Vec::new(),
-        completion_handle: CompletionHandle::default(),
-    };
+    let mut shell = Shell::new(options, events);
     let mut editor = LineEditor::start(shell.completion_handle.clone())?;
-    let success_resets_code = only_last_line_counts || editor.is_interactive();
+    let success_resets_code = zkcli::is_active() || editor.is_interactive();
     let mut code = 0;
     let report = |error: CliError| {
         error.report(options.json);
@@ -78,6 +74,8 @@ pub(crate) async fn run(options: &GlobalOptions, only_last_line_counts: bool) ->
             "Connecting to {}; `help` lists the commands",
             options.server
         );
+    } else if zkcli::is_active() {
+        zkcli::print_greeting(shell.out, &options.server, false)?;
     }
     if let Err(error) = shell.connect().await {
         code = report(error);
@@ -132,7 +130,38 @@ pub(crate) async fn run(options: &GlobalOptions, only_last_line_counts: bool) ->
     Ok(code)
 }
 
+/// Runs the command in the arguments of `zkCli.sh`. It does not wait for the events of watches.
+pub(crate) async fn run_one_verb(options: &GlobalOptions, verb: ShellLineVerb) -> Result<u8> {
+    let mut shell = Shell::new(options, mpsc::channel(1).0);
+    zkcli::print_greeting(shell.out, &options.server, true)?;
+    let connected = shell.connect().await;
+    let result = match (connected, verb) {
+        (Ok(()), ShellLineVerb::Verb(verb)) => shell.run_verb(verb).await,
+        (Ok(()), ShellLineVerb::Shell(verb)) => shell.run_shell_verb(verb).await.map(drop),
+        (Err(error), ShellLineVerb::Verb(verb)) if shell.is_unreachable => {
+            print_notice(options.json, format_args!("{error}"));
+            shell.run_verb(verb).await
+        }
+        (Err(error), _) => Err(error),
+    };
+    shell.close().await;
+    result.map(|()| 0)
+}
+
 impl Shell {
+    fn new(options: &GlobalOptions, events: mpsc::Sender<WatchItem>) -> Self {
+        Self {
+            options: options.clone(),
+            out: Printer::new(options.json),
+            session: None,
+            is_unreachable: false,
+            events,
+            prints_watches: true,
+            history: Vec::new(),
+            completion_handle: CompletionHandle::default(),
+        }
+    }
+
     /// The prompt of zkCli, such as `[zk: localhost:2181(CONNECTED) 0] `.
     fn prompt(&self) -> String {
         let state = match self
@@ -168,12 +197,33 @@ impl Shell {
     }
 
     async fn connect(&mut self) -> Result {
-        self.close().await;
+        self.close_on_request().await?;
         let opening = CliSession::open(&self.options, self.events.clone());
-        let session = run_until_ctrl_c(opening).await?;
+        let opened = run_until_ctrl_c(opening).await;
+        self.is_unreachable = opened.as_ref().is_err_and(CliError::is_unreachable);
+        let session = opened?;
+        let state = match session.chroot_handle().state() {
+            State::ConnectedReadOnly => "ConnectedReadOnly",
+            _ => "SyncConnected",
+        };
         self.completion_handle
             .set(Some((**session.chroot_handle()).clone()));
         self.session = Some(session);
+        self.print_state_as_zkcli(state)
+    }
+
+    async fn close_on_request(&mut self) -> Result {
+        if self.session.is_none() {
+            return Ok(());
+        }
+        self.close().await;
+        self.print_state_as_zkcli("Closed")
+    }
+
+    fn print_state_as_zkcli(&self, state: &str) -> Result {
+        if zkcli::is_active() && self.prints_watches {
+            self.out.print(&zkcli::local_event(state, "None", "null"))?;
+        }
         Ok(())
     }
 
@@ -219,7 +269,7 @@ impl Shell {
             return usage_error("the shell reads its commands from standard input; name a file");
         }
         let Some(session) = &mut self.session else {
-            return usage_error("Not connected: use connect");
+            return self.refuse_without_session(&verb);
         };
         run_reporting_outages(
             session.report_outages(),
@@ -228,9 +278,21 @@ impl Shell {
         .await
     }
 
+    fn refuse_without_session(&self, verb: &Verb) -> Result {
+        if !zkcli::is_active() {
+            usage_error("Not connected: use connect")
+        } else if self.is_unreachable {
+            Err(ZkCliError::NoConnection(verb.path().unwrap_or("/").to_owned()).into())
+        } else {
+            let message = "Not connected".to_owned();
+            self.out.print(&MessageOutput { message })?;
+            Ok(())
+        }
+    }
+
     async fn run_shell_verb(&mut self, verb: ShellVerb) -> Result<ShellControlFlow> {
         match verb {
-            ShellVerb::Close => self.close().await,
+            ShellVerb::Close => self.close_on_request().await?,
             ShellVerb::Connect { servers } => {
                 if let Some(servers) = servers {
                     self.options.server = servers;
@@ -254,7 +316,10 @@ impl Shell {
             ShellVerb::Printwatches { value: Some(value) } => {
                 self.prints_watches = value == OnOff::On;
             }
-            ShellVerb::Quit => return Ok(ShellControlFlow::Quit),
+            ShellVerb::Quit => {
+                self.close_on_request().await?;
+                return Ok(ShellControlFlow::Quit);
+            }
             ShellVerb::Redo { .. } => return usage_error("No redoing redos"),
         }
         Ok(ShellControlFlow::Continue)
@@ -267,10 +332,21 @@ fn parse_line(line: &str) -> Result<Option<ShellLineVerb>> {
     let words = words.into_iter().map(Into::into);
     match ShellLine::try_parse_from(normalize_zkcli_options(words)) {
         Ok(line) => Ok(Some(line.verb)),
-        Err(error) if error.use_stderr() => Err(error.into()),
+        Err(error) if error.use_stderr() => Err(describe_parse_error(error)),
         Err(help) => {
             help.print()?;
             Ok(None)
         }
+    }
+}
+
+/// Some commands of `zk` take over the process or need no session, so the shell lacks them.
+fn describe_parse_error(error: clap::Error) -> CliError {
+    let word = error.get(ContextKind::InvalidSubcommand);
+    match word.map(ToString::to_string) {
+        Some(name) if Cli::definition().find_subcommand(&name).is_some() => CliError::Usage(
+            format!("{name} does not work in a script or in this shell: run zk {name} by itself"),
+        ),
+        _ => error.into(),
     }
 }

@@ -8,6 +8,7 @@ use super::config::ReconfigArgs;
 use super::node::{CreateArgs, SetArgs};
 use super::quota::QuotaLimitArgs;
 use crate::acl::{AclArgument, parse_acl_argument};
+use crate::error::print_to_stderr;
 use crate::parse::refuse_trailing_version;
 use crate::recipes::config::ConfigVerb;
 use crate::recipes::group::GroupVerb;
@@ -15,6 +16,7 @@ use crate::recipes::handover::HandoverArgs;
 use crate::recipes::jobs::JobsVerb;
 use crate::recipes::queue::QueueVerb;
 use crate::recipes::task::TaskVerb;
+use crate::zkcli;
 
 /// Verbs about znodes, the session and the ensemble.
 #[derive(Debug, Subcommand)]
@@ -337,6 +339,24 @@ pub(crate) enum Verb {
 }
 
 impl Verb {
+    /// The znode of a verb that zkCli has too.
+    pub(crate) fn path(&self) -> Option<&str> {
+        match self {
+            Self::AddWatch { path, .. }
+            | Self::Create(CreateArgs { path, .. })
+            | Self::Delete { path, .. }
+            | Self::Deleteall { path, .. }
+            | Self::Get { path, .. }
+            | Self::GetAcl { path, .. }
+            | Self::GetAllChildrenNumber { path }
+            | Self::Ls { path, .. }
+            | Self::Set(SetArgs { path, .. })
+            | Self::SetAcl { path, .. }
+            | Self::Stat { path, .. } => Some(path),
+            _ => None,
+        }
+    }
+
     /// Whether the verb takes its value from standard input.
     pub(crate) fn reads_stdin(&self) -> bool {
         let file = match self {
@@ -371,18 +391,23 @@ pub(crate) struct LegacyWatchArg {
 fn parse_legacy_watch(text: &str) -> Result<String, &'static str> {
     match text {
         "watch" | "true" | "1" => Ok(text.to_owned()),
+        _ if zkcli::is_active() => Ok(text.to_owned()),
         _ => Err("expected one path; to watch it, write -w before the path"),
     }
 }
 
 impl LegacyWatchArg {
     /// Whether either form requests a watch. The older one prints a hint.
-    pub(crate) fn requests_watch(&self, watch: bool) -> bool {
-        if self.watch_word.is_some() {
-            eprintln!(
-                "zk: a word after the path is deprecated; write -w before the path to watch it"
-            );
+    pub(crate) fn requests_watch(&self, verb: &str, watch: bool) -> bool {
+        if self.watch_word.is_none() {
+            return watch;
         }
-        watch || self.watch_word.is_some()
+        let hint = if zkcli::is_active() {
+            &zkcli::describe_deprecated_watch(verb)
+        } else {
+            "zk: a word after the path is deprecated; write -w before the path to watch it"
+        };
+        print_to_stderr(format_args!("{hint}"));
+        true
     }
 }

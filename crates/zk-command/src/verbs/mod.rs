@@ -18,13 +18,14 @@ use crate::recipes::{
     self, counter, discovery, group, handover, holders, jobs, queue, search, task,
 };
 use crate::session::CliSession;
+use crate::zkcli::{self, ZkCliError};
 pub(crate) use args::{Verb, WatchMode};
 
 /// Runs a verb and prints its answer.
 pub(crate) async fn run(verb: Verb, session: &mut CliSession, out: Printer) -> Result {
     match dispatch_verb(verb, session, out).await {
         // The root of a tree is missing only if the path in `--server` does not exist.
-        Err(error) if error.missing_path() == Some("/") => {
+        Err(error) if error.missing_path() == Some("/") && !zkcli::is_active() => {
             Err(CliError::ChrootMissing(session.prepend_chroot("/")))
         }
         done => done,
@@ -73,7 +74,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
         Verb::Discover { base, service } => {
             discovery::discover_services(session, out, base, service).await
         }
-        Verb::Dump { path } => dump::dump(session.chroot_handle(), out, &path).await,
+        Verb::Dump { path } => dump::dump(&session.bulk_handle(), out, &path).await,
         Verb::Get {
             stat,
             watch,
@@ -87,7 +88,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
                 session,
                 out,
                 path,
-                (stat, legacy_watch.requests_watch(watch)),
+                (stat, legacy_watch.requests_watch("get", watch)),
                 encoding,
             )
             .await
@@ -119,7 +120,10 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             path,
             legacy_watch,
             ..
-        } => subtree::list(session, out, &path, legacy_watch.requests_watch(watch)).await,
+        } => {
+            let watch = legacy_watch.requests_watch("ls", watch);
+            subtree::list(session, out, &path, watch).await
+        }
         Verb::Ls {
             stat,
             watch,
@@ -127,7 +131,8 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             legacy_watch,
             ..
         } => {
-            node::list_children(session, out, path, stat, legacy_watch.requests_watch(watch)).await
+            let watch = legacy_watch.requests_watch("ls", watch);
+            node::list_children(session, out, path, stat, watch).await
         }
         Verb::Queue(verb) => queue::run_queue_verb(session, out, verb).await,
         Verb::Recipes { path } => search::print_recipes(session, out, &path).await,
@@ -141,7 +146,10 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             ..
         } => {
             let kind = watcher_type([children, data, persistent, recursive]);
-            remove_watches(session, &path, kind)
+            remove_watches(session, out, &path, kind)
+        }
+        Verb::Rmr { .. } if zkcli::is_active() => {
+            Err(ZkCliError::UnknownCommand("rmr".to_owned()).into())
         }
         Verb::Rmr { path } => usage_error(format!("rmr no longer exists; run: deleteall {path}")),
         Verb::Set(args) => node::set(session, out, args).await,
@@ -151,7 +159,7 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             version,
             path,
             acl,
-        } => subtree::set_acl(session.chroot_handle(), out, &path, &acl.0, (version, stat)).await,
+        } => subtree::set_acl(&session.bulk_handle(), out, &path, &acl.0, (version, stat)).await,
         Verb::SetAcl {
             stat,
             version,
@@ -164,7 +172,10 @@ async fn dispatch_verb(verb: Verb, session: &mut CliSession, out: Printer) -> Re
             watch,
             path,
             legacy_watch,
-        } => node::stat(session, out, path, legacy_watch.requests_watch(watch)).await,
+        } => {
+            let watch = legacy_watch.requests_watch("stat", watch);
+            node::stat(session, out, path, watch).await
+        }
         Verb::Sync { path } => {
             session.chroot_handle().sync(path).await?;
             let message = "Sync is OK".to_owned();
@@ -199,8 +210,12 @@ fn watcher_type([children, data, persistent, recursive]: [bool; 4]) -> WatcherTy
     }
 }
 
-fn remove_watches(session: &mut CliSession, path: &str, kind: WatcherType) -> Result {
-    if session.remove_watches(path, kind) > 0 {
+fn remove_watches(session: &mut CliSession, out: Printer, path: &str, kind: WatcherType) -> Result {
+    let removed = session.remove_watches(path, kind);
+    if zkcli::is_active() {
+        return zkcli::report_removed_watches(out, path, &removed);
+    }
+    if !removed.is_empty() {
         return Ok(());
     }
     let message = format!("No such watcher: {path} has none of this kind in this session");
@@ -233,7 +248,11 @@ async fn print_watch_events(
 
 /// Prints the version of this binary. It needs no session.
 pub(crate) fn print_version(out: Printer) -> Result {
-    let version = env!("CARGO_PKG_VERSION");
+    let version = if zkcli::is_active() {
+        zkcli::VERSION
+    } else {
+        env!("CARGO_PKG_VERSION")
+    };
     Ok(out.print(&TextOrJson {
         text: format!("ZooKeeper CLI version: {version}"),
         json: json!({ "version": version }),

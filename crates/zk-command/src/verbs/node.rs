@@ -8,13 +8,14 @@ use zk_proto::{Acl, WatcherType};
 
 use super::value_file::ValueFile;
 use crate::acl::{AclArgument, parse_acl_argument};
-use crate::error::{CliError, Result, usage_error};
+use crate::error::{CliError, Result, print_to_stderr, usage_error};
 use crate::output::{
     AclOutput, ChildrenOutput, CreatedOutput, DataEncoding, JsonStat, NodeOutput, Printer,
     StatOutput, decode_base64,
 };
 use crate::parse::{parse_zkcli_duration, refuse_trailing_version};
 use crate::session::CliSession;
+use crate::zkcli;
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
@@ -56,7 +57,7 @@ pub(crate) struct SetArgs {
     #[command(flatten)]
     pub(crate) file: ValueFile,
     /// The znode
-    path: String,
+    pub(crate) path: String,
     /// The data
     #[arg(conflicts_with = "file")]
     data: Option<String>,
@@ -97,8 +98,12 @@ pub(super) async fn create(session: &CliSession, out: Printer, args: CreateArgs)
         },
     };
     let zk = session.chroot_handle();
+    let is_null = zkcli::is_active() && data.is_none() && !file.is_given();
     let data = file.read_or(Some(data.unwrap_or_default()), zk).await?;
     let mut create = zk.create(path, data);
+    if is_null {
+        create = create.with_null_data();
+    }
     if sequential {
         create = create.sequential();
     }
@@ -115,6 +120,10 @@ pub(super) async fn create(session: &CliSession, out: Printer, args: CreateArgs)
         create = create.acl(acl.0);
     }
     let created = create.await?.path().to_owned();
+    if zkcli::is_active() {
+        print_to_stderr(format_args!("Created {created}"));
+        return Ok(());
+    }
     Ok(out.print(&CreatedOutput { created })?)
 }
 
@@ -143,7 +152,16 @@ pub(super) async fn get(
         get.await?
     };
     let stat = stat.then_some(node.stat);
-    Ok(out.print(&NodeOutput::new(path, &node.data, encoding, stat))?)
+    let may_be_null = zkcli::is_active() && node.data.is_empty();
+    let is_null = may_be_null && session.chroot_handle().has_null_data(&path).await?;
+    let data = if is_null { &b"null"[..] } else { &node.data };
+    let is_blank = may_be_null && !is_null;
+    let encoding = if is_blank {
+        DataEncoding::Raw
+    } else {
+        encoding
+    };
+    Ok(out.print(&NodeOutput::new(path, data, encoding, stat))?)
 }
 
 pub(super) async fn get_acl(

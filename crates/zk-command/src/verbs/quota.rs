@@ -14,9 +14,11 @@ use zk_proto::quota::{LIMITS_NODE_NAME, QUOTA_PATH, QuotaValues, UNLIMITED};
 use zk_survey::ServerSurvey;
 
 use crate::ensemble::EnsembleAccess;
-use crate::error::{CliError, Result, print_notice};
+use crate::error::{CliError, Result, print_notice, print_to_stderr};
 use crate::output::{Escaped, MessageOutput, Printer, TextOrJson};
 use crate::session::CliSession;
+use crate::shell::words::as_argument;
+use crate::zkcli;
 
 /// One quota.
 #[derive(Debug, Clone, Copy, Args)]
@@ -50,26 +52,34 @@ fn change_limits(limits: QuotaValues, changes: [Option<i64>; 4]) -> QuotaValues 
 pub(super) async fn list(session: &CliSession, out: Printer, path: &str) -> Result {
     let zk = session.root_handle();
     let absolute = session.prepend_chroot(path);
+    let quota = quota_directory(&absolute);
+    let mut heading = format!("absolute path is {quota}/{LIMITS_NODE_NAME}\n");
+    if zkcli::is_active() {
+        print_to_stderr(format_args!("{}", heading.trim_end()));
+        heading.clear();
+    }
     let Some(StoredQuota {
         limits,
         usage: Some(stats),
         ..
     }) = read_quota(zk, &absolute).await?
     else {
-        return Err(CliError::InvalidData(format!(
-            "quota for {path} does not exist."
-        )));
+        let error = CliError::InvalidData(format!("quota for {path} does not exist."));
+        if !zkcli::is_active() {
+            return Err(error);
+        }
+        // For zkCli, that is an answer.
+        error.report(out.is_json());
+        return Ok(());
     };
     let has_hard_limit = limits.values.count_hard.max(limits.values.bytes_hard) > UNLIMITED;
     if has_hard_limit && read_enforcement(zk).await? == Some(false) {
         let warning = "the hard limit has no effect, because the server has enforceQuota=false";
         print_notice(out.is_json(), format_args!("{warning}"));
     }
-    let quota = quota_directory(&absolute);
     Ok(out.print(&TextOrJson {
         text: format!(
-            "absolute path is {quota}/{LIMITS_NODE_NAME}\nOutput quota for {path} {}\n\
-             Output stat for {path} {}",
+            "{heading}Output quota for {path} {}\nOutput stat for {path} {}",
             Escaped(&limits),
             Escaped(&stats)
         ),
@@ -115,17 +125,27 @@ fn describe_refusal(path: &str, refusal: QuotaRefusal) -> CliError {
         QuotaRefusal::InsideQuotas => {
             CliError::Usage(format!("cannot set a quota under {QUOTA_PATH}"))
         }
+        QuotaRefusal::Missing if zkcli::is_active() => {
+            CliError::InvalidData(format!("{path} does not exist."))
+        }
         QuotaRefusal::Missing => CliError::NodeMissing(path.to_owned()),
-        QuotaRefusal::QuotaAbove(other) => {
-            CliError::InvalidData(format!("{path} has a parent {other} which has a quota"))
-        }
-        QuotaRefusal::QuotaBelow(other) => {
-            CliError::InvalidData(format!("{path} has a child {other} which has a quota"))
-        }
+        QuotaRefusal::QuotaAbove(other) => describe_conflict(path, "parent", &other),
+        QuotaRefusal::QuotaBelow(other) => describe_conflict(path, "child", &other),
         QuotaRefusal::ManyQuotasBelow => {
             CliError::InvalidData(format!("{path} has children which have quotas"))
         }
     }
+}
+
+/// The other quota can have no limit left, because `delquota` with a flag keeps it.
+fn describe_conflict(path: &str, relation: &str, other: &str) -> CliError {
+    let conflict = format!("{path} has a {relation} {other} which has a quota");
+    CliError::InvalidData(if zkcli::is_active() {
+        conflict
+    } else {
+        let other = as_argument(other);
+        format!("{conflict}; even one without limits stays until you run zk delquota {other}")
+    })
 }
 
 /// Prints a warning if the current usage already exceeds a limit.

@@ -7,6 +7,7 @@ use futures::{StreamExt as _, stream};
 use zk_client::__private::PIPELINE_DEPTH;
 use zk_client::ops::Visited;
 use zk_client::{ErrorKind, Handle, Outcome, Stat};
+use zk_proto::path::join;
 use zk_proto::{Acl, WatcherType};
 use zk_recipes::__private::CLAIMS_SUFFIX;
 
@@ -14,10 +15,11 @@ use super::partial_walk::{SkippedNodes, walk_past_refusals};
 use crate::error::{CliError, Result, print_notice};
 use crate::output::{Printer, StatOutput, TextOrJson};
 use crate::session::CliSession;
+use crate::zkcli;
 
 /// Deletes a subtree. As in zkCli, its top must exist.
 pub(super) async fn delete(session: &CliSession, top: &str, is_atomic: bool) -> Result {
-    let zk = session.chroot_handle();
+    let zk = session.bulk_handle();
     zk.all_children_number(top).await?;
     if !is_atomic {
         return Ok(zk.delete_all(top).await?);
@@ -33,7 +35,7 @@ pub(super) async fn delete(session: &CliSession, top: &str, is_atomic: bool) -> 
 /// Prints every path. With `watch`, it sets a watch on the children of each znode.
 pub(super) async fn list(session: &mut CliSession, out: Printer, top: &str, watch: bool) -> Result {
     let mut walk = if watch {
-        walk_past_refusals(session.chroot_handle(), top, |zk, path| {
+        walk_past_refusals(&session.bulk_handle(), top, |zk, path| {
             let children = zk.children(path).watched().submit();
             async move {
                 let (children, event) = children.await?;
@@ -41,7 +43,7 @@ pub(super) async fn list(session: &mut CliSession, out: Printer, top: &str, watc
             }
         })
     } else {
-        walk_past_refusals(session.chroot_handle(), top, |zk, path| {
+        walk_past_refusals(&session.bulk_handle(), top, |zk, path| {
             let children = zk.child_pages(path).names();
             async move { Ok((None, children.await?.names)) }
         })
@@ -51,11 +53,22 @@ pub(super) async fn list(session: &mut CliSession, out: Printer, top: &str, watc
         if let Some(event) = skipped.check(visited.depth, visited.content)?.flatten() {
             session.forward_watch_events(&visited.path, WatcherType::Children, stream::once(event));
         }
-        let json = serde_json::json!({ "path": visited.path });
-        let text = visited.path;
-        out.print(&TextOrJson { json, text })?;
+        if visited.depth == 0 || !zkcli::is_active() {
+            print_path(out, visited.path.clone())?;
+        }
+        // zkCli prints all children of a znode before their descendants.
+        if zkcli::is_active() {
+            for name in &visited.children {
+                print_path(out, join(&visited.path, name))?;
+            }
+        }
     }
     skipped.finish()
+}
+
+fn print_path(out: Printer, path: String) -> Result {
+    let json = serde_json::json!({ "path": path });
+    Ok(out.print(&TextOrJson { json, text: path })?)
 }
 
 /// Sets the ACL of all znodes. If the output cannot be written any more, it still sets the other
@@ -190,7 +203,7 @@ pub(super) async fn print_tree(
     depth_max: Option<usize>,
 ) -> Result {
     let depth_max = depth_max.unwrap_or(usize::MAX);
-    let walk = walk_past_refusals(session.chroot_handle(), top, |zk, path| {
+    let walk = walk_past_refusals(&session.bulk_handle(), top, |zk, path| {
         let children = zk.child_pages(path).names();
         async move {
             let children = children.await?;

@@ -19,7 +19,9 @@ mod lost_data;
 mod quarantine;
 mod recipe_options;
 mod recipes;
+mod remedies;
 mod security;
+mod server_limits;
 mod shell;
 mod slow_reader;
 mod stored_text;
@@ -29,6 +31,7 @@ mod terminal;
 mod value_files;
 mod verbs;
 mod with_lock;
+mod zkcli;
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -124,9 +124,6 @@ async fn a_script_continues_after_a_wrong_line_and_then_fails() {
     let run = run_zk_with_input(&server, &[], script).await;
     assert_eq!((run.code, &*run.out), (Some(2), "Created /v\nold\n"));
     assert_eq!(run.err.lines().count(), 1, "{}", run.err);
-
-    let as_zkcli = run_zk_with_input(&server, &["--exit-as-zkcli"], "get /no\nget /v\n").await;
-    assert_eq!(as_zkcli.text(), "old\n");
 }
 
 #[tokio::test]

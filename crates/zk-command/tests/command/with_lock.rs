@@ -231,6 +231,27 @@ async fn a_signal_to_zk_reaches_the_command() {
     expect_output(&server, "ls /held", "[]\n").await;
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn each_signal_that_ends_a_process_makes_a_waiter_leave_the_queue() {
+    let server = TestServer::start().await.unwrap();
+    let client = server.client().await.unwrap();
+    let _guard = Mutex::new(&client, "/held").lock().await.unwrap();
+    for signal in [Signal::HUP, Signal::INT, Signal::QUIT, Signal::TERM] {
+        let (_, queued) = client.children("/held").watched().await.unwrap();
+        // The test runner may ignore the signal, and zk would inherit that.
+        let mut zk = Command::new("env");
+        zk.args(["--default-signal", env!("CARGO_BIN_EXE_zk")]);
+        zk.args(["--server", &server.connect_string()]);
+        let child = zk.args(["lock", "/held", "--", "true"]).spawn().unwrap();
+        with_hang_timeout(queued).await.unwrap();
+        kill_process(pid_of(&child), signal).unwrap();
+        let code = wait_for_output(child).await.code;
+        assert_eq!(code, Some(128 + signal.as_raw()));
+        assert_eq!(client.children("/held").await.unwrap().names.len(), 1);
+    }
+}
+
 /// The shell ends at once, but the program that it waits for still has work to finish.
 #[tokio::test]
 async fn child_processes_of_the_command_have_the_grace_period_to_end() {

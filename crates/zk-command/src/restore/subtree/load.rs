@@ -67,7 +67,7 @@ fn read_lines(name: &str, input: impl Read) -> anyhow::Result<(Tree, BTreeSet<St
         is_empty &= line.text.trim().is_empty();
         let added = match line.is_valid {
             true => reader.add_line(line.number.into(), &line.text),
-            false => Err(anyhow!(zk_text::UNDECODABLE)),
+            false => Err(anyhow!("{}; {EXPECTED_FORMAT}", zk_text::UNDECODABLE)),
         };
         added.map_err(|error| anyhow!("{name}, line {}: {error}", line.number))?;
     }
@@ -109,7 +109,8 @@ impl DumpReader {
     }
 
     fn add_line(&mut self, number: i64, text: &str) -> anyhow::Result<()> {
-        let Some(line) = DumpLine::parse(text)? else {
+        let line = DumpLine::parse(text).map_err(|error| anyhow!("{error}; {EXPECTED_FORMAT}"))?;
+        let Some(line) = line else {
             return Ok(());
         };
         let path = Path::parse(&line.path)?;
@@ -180,6 +181,9 @@ impl DumpReader {
 fn snapshot_path(path: Path<'_>) -> &str {
     path.as_str().trim_end_matches('/')
 }
+
+const EXPECTED_FORMAT: &str = "expected one JSON object on each line, as zk dump prints them, such \
+    as {\"path\":\"/a\",\"data\":\"text\"}; for a backup or a snapshot, use zk restore";
 
 /// Every other ACL has the number of its line.
 const PLACEHOLDER_ACL: i64 = 0;

@@ -11,6 +11,7 @@ pub(crate) mod load;
 mod plan;
 pub(super) mod sequence;
 mod temporary_acl;
+mod txn_limit;
 mod writer;
 
 use std::collections::BTreeSet;
@@ -24,7 +25,7 @@ use zk_server_core::tree::Tree;
 use crate::error::{CliError, Result, print_notice};
 use crate::options::GlobalOptions;
 use crate::output::Printer;
-use crate::session::CliSession;
+use crate::session::{CliSession, retry_throttled_requests};
 use crate::signals::TerminationSignals;
 use plan::RestorePlan;
 
@@ -87,6 +88,7 @@ async fn plan_and_write(
     tops: &BTreeSet<String>,
     args: &SubtreeArgs,
 ) -> Result {
+    let zk = &retry_throttled_requests(zk);
     let json = session.options().json;
     if let Some(top) = tops.iter().find(|top| tree.get(top).is_none()) {
         let zxid = tree.last_zxid();

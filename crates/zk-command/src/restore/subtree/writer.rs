@@ -21,13 +21,11 @@ use zk_server_core::tree::{NodeRef, Tree};
 use super::plan::Action;
 use super::sequence::{has_number_in, split_number};
 use super::temporary_acl::{advances_own_counter, temporary_acl};
+use super::txn_limit::TxnLimit;
 use crate::error::{CliError, Result, print_notice};
 use crate::output::{Printer, TextOrJson};
 use crate::signals::TerminationSignals;
 
-/// A transaction has at most about this size, unless it has only one operation. It is half of the
-/// usual `jute.maxbuffer`.
-const TXN_BYTES_MAX: usize = 512 << 10;
 /// The size of an operation or of its result, without path, data and ACL.
 const OP_OVERHEAD_BYTES: usize = 100;
 /// The child that one transaction creates and deletes to raise a counter.
@@ -53,6 +51,7 @@ pub(super) async fn write_actions(
         ops: Vec::new(),
         restrictions: Vec::new(),
         txn_bytes: 0,
+        txn_limit: TxnLimit::new(zk),
         new_paths: BTreeMap::new(),
         final_acls: Vec::new(),
         created: 0,
@@ -94,6 +93,8 @@ struct SubtreeWriter<'a> {
     /// The ACLs that are set before the next transaction.
     restrictions: Vec<AclRestriction>,
     txn_bytes: usize,
+    /// A transaction with one operation may exceed it.
+    txn_limit: TxnLimit,
     /// The path in the ensemble of each parent that a new number has moved, by its path in the
     /// source.
     new_paths: BTreeMap<&'a str, String>,
@@ -256,7 +257,8 @@ impl<'a> SubtreeWriter<'a> {
     /// fit.
     async fn make_room(&mut self, content_bytes: usize) -> Result {
         let bytes = content_bytes + OP_OVERHEAD_BYTES;
-        if self.txn_bytes + bytes > TXN_BYTES_MAX {
+        let total_bytes = self.txn_bytes + bytes;
+        if !self.ops.is_empty() && !self.txn_limit.allows(self.zk, total_bytes).await? {
             self.commit().await?;
         }
         self.txn_bytes += bytes;
