@@ -14,4 +14,5 @@ mod image;
 mod kit;
 mod members;
 mod recipes;
+mod shared;
 mod upgrades;

@@ -93,7 +93,8 @@ fn generate_modules(page: &str, text: &str) -> String {
     let page_name = page.to_lowercase().replace(['/', '-', '.'], "_");
     let mut modules = String::new();
     for example in find_examples(text) {
-        if page == "README.md" && example.code.contains("zk_testkit::container") {
+        let code = &example.code;
+        if code.contains("zk_testkit::container") || code.contains("zk_testkit::test(container") {
             continue; // It needs Docker, so `tests/application/check` runs it.
         }
         let body = if example.is_only_compiled {
