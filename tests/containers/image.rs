@@ -128,7 +128,8 @@ async fn a_read_only_container_keeps_the_membership_and_follows_its_variables() 
 #[tokio::test]
 async fn the_default_whitelist_serves_zk_doctor_and_yields_to_a_flag() {
     let flag = "-Dzookeeper.4lw.commands.whitelist=cons";
-    for (flags, expected) in [("", "conf, hash, mntr, ruok, srvr"), (flag, "cons, srvr")] {
+    let default = "conf, hash, load, mntr, ruok, srvr";
+    for (flags, expected) in [("", default), (flag, "cons, srvr")] {
         let request = server_container_request().with_env_var("JVMFLAGS", flags);
         let server = request.start().await.unwrap();
         let effective = exec_script(&server, "zk-server check /conf/zoo.cfg").await;

@@ -22,7 +22,7 @@ use testcontainers::bollard::query_parameters::InspectImageOptions;
 
 use super::environment::{ENGINE_VARIABLES, connect_to_engine};
 use super::owner::OwnerId;
-use super::users::{UserLock, wait_for_lock};
+use super::users::{UserLock, remove_users_file, wait_for_lock};
 use super::{Builder, Ensemble, Error};
 
 /// The ensembles that this process uses until its end, by the key of their settings.
@@ -111,7 +111,9 @@ async fn is_running(owner: OwnerId, settings: &Builder) -> Result<bool, Error> {
 async fn start(file: &mut File, settings: Builder) -> Result<JoinedEnsemble, Error> {
     let owner = OwnerId::random();
     let user_lock = UserLock::create(owner)?;
-    let ensemble = Ensemble::start(settings, owner).await?;
+    let started = Ensemble::start(settings, owner).await;
+    // A start can fail before it has a reaper.
+    let ensemble = started.inspect_err(|_| remove_users_file(owner))?;
     let addresses = Vec::from_iter(ensemble.ids().into_iter().map(|id| ensemble.address(id)));
 
     let mut words = vec![owner.to_string()];

@@ -50,9 +50,13 @@ pub(super) struct ReaperLock {
 
 impl Drop for ReaperLock {
     fn drop(&mut self) {
-        // The file is empty and in a temporary directory, and nobody reads the reaper's errors.
-        let _unread = fs::remove_file(users_path(self.owner));
+        remove_users_file(self.owner);
     }
+}
+
+pub(super) fn remove_users_file(owner: OwnerId) {
+    // The file is empty and in a temporary directory, so it does no harm if it stays.
+    let _stays = fs::remove_file(users_path(owner));
 }
 
 /// Blocks until the ensemble has had no user for [`IDLE_TIME`]. Returns `None` at once for an
