@@ -286,5 +286,5 @@ impl CliSession {
 /// An overloaded server drops single requests of a pipeline. The returned handle sends them again.
 /// A lost connection stays an error.
 pub(crate) fn retry_throttled_requests(zk: &Handle) -> Handle {
-    zk.with_retry(RetryPolicy::default().max_connection_losses(0))
+    zk.with_retry(RetryPolicy::default().max_connection_losses(1))
 }
