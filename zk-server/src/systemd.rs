@@ -30,14 +30,17 @@ pub(crate) async fn feed_watchdog(servers: Vec<LivenessCheck>) -> Infallible {
             server.wait_for_answer().await;
         }
         notify(&NotifyState::Watchdog);
-        tokio::time::sleep(timeout / 4).await;
+        tokio::time::sleep(timeout / 2).await;
     }
 }
 
 /// `sd_notify::notify` cannot reach an abstract socket.
 fn send(address: &OsStr, state: &NotifyState<'_>) -> io::Result<()> {
     let message = format!("{state}\n");
-    UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &parse_address(address)?)?;
+    let socket = UnixDatagram::unbound()?;
+    // A manager that does not read must not stop the main loop. But the start fails without READY.
+    socket.set_nonblocking(!matches!(state, NotifyState::Ready))?;
+    socket.send_to_addr(message.as_bytes(), &parse_address(address)?)?;
     Ok(())
 }
 

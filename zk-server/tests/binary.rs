@@ -142,6 +142,22 @@ fn systemd_gets_each_state_and_the_pings_of_its_watchdog_at_either_kind_of_socke
     }
 }
 
+#[tokio::test]
+async fn a_manager_that_reads_no_notifications_stops_neither_the_server_nor_its_end() {
+    let dir = tempdir().unwrap();
+    let path = dir.path().join("notify");
+    let _manager = std::os::unix::net::UnixDatagram::bind(&path).unwrap();
+    let mut command = server_command();
+    command
+        .env("NOTIFY_SOCKET", path)
+        .env("WATCHDOG_USEC", "2000");
+    let (mut child, address, log) = start_foreground_with(command, dir.path(), "");
+    wait_for_log_line(&log, "cannot send a notification");
+    assert_contains(&send_four_letter_word(address, "srvr").await, "Mode:");
+    kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+    assert!(child.wait().unwrap().success());
+}
+
 /// This can happen in a container whose log driver stops reading for a while.
 /// Starts a server whose log is a pipe, and reads the log only until the server serves.
 fn start_with_unread_log(
