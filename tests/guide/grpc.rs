@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
+use http_body_util::StreamBody;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -229,4 +230,30 @@ async fn a_refused_connection_spares_the_call_that_a_stopping_server_still_answe
     };
     let (status, ()) = tokio::join!(call(&channel, "/slow", None), stop_server);
     assert_eq!(status.message(), "done", "{status}");
+}
+
+#[zk_testkit::test]
+async fn a_stream_whose_connection_breaks_is_unavailable(zk: Client) {
+    let incoming = TcpIncoming::bind((LOCALHOST, 0).into()).unwrap();
+    let server_address = incoming.local_addr().unwrap();
+    let reply = |_| async {
+        let endless = StreamBody::new(futures::stream::pending::<Result<_, Status>>());
+        Ok::<_, Infallible>(http::Response::new(Body::new(endless)))
+    };
+    tokio::spawn(Server::builder().serve_with_incoming(service_fn(reply), incoming));
+    let listener = publish_socket(&zk, "relayed").await.listen(1).unwrap();
+    let relay = tokio::spawn(async move {
+        let (mut caller, _) = listener.accept().await?;
+        let mut server = TcpStream::connect(server_address).await?;
+        tokio::io::copy_bidirectional(&mut caller, &mut server).await
+    });
+
+    let mut client = Grpc::new(open_channel(&zk, patient_options()));
+    client.ready().await.unwrap();
+    let path = http::uri::PathAndQuery::from_static("/stream");
+    let response = client.server_streaming(Request::new(()), path, EmptyCodec);
+    let mut stream = response.await.unwrap().into_inner();
+    relay.abort();
+    let status = stream.message().await.unwrap_err();
+    assert_eq!(status.code(), Code::Unavailable, "{status}");
 }

@@ -14,6 +14,7 @@ use std::{io, iter};
 
 use futures::future::BoxFuture;
 use http::{Request, Response};
+use http_body_util::BodyExt;
 use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -49,9 +50,10 @@ impl InstanceChannel {
         connector.set_keepalive(endpoint.get_tcp_keepalive());
         connector.set_keepalive_interval(endpoint.get_tcp_keepalive_interval());
         connector.set_keepalive_retries(endpoint.get_tcp_keepalive_retries());
-        // A host can also fall silent after the connection was opened.
+        // A host can also fall silent after the connection was opened. With the connect timeout,
+        // each pause of a server or of the network would end all running calls.
         #[cfg(target_os = "linux")]
-        connector.set_tcp_user_timeout(Some(options.connect_timeout));
+        connector.set_tcp_user_timeout(Some(options.timeout));
 
         let endpoint = endpoint.connect_timeout(options.connect_timeout);
         Self {
@@ -93,7 +95,7 @@ impl InstanceChannel {
         let error = tokio::select! {
             biased;
             response = response => match response {
-                Ok(response) => return Ok(response),
+                Ok(response) => return Ok(response.map(report_breaks_as_unavailable)),
                 Err(error) => error,
             },
             status = withdrawal => return Err(status.into()),
@@ -147,6 +149,14 @@ impl Service<Request<Body>> for InstanceChannel {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         Box::pin(self.clone().call_in_time(request))
     }
+}
+
+/// The status of an instance arrives in the trailers, so each error of the body is one of HTTP/2.
+fn report_breaks_as_unavailable(body: Body) -> Body {
+    Body::new(body.map_err(|status| match status.code() {
+        Code::Unknown => Status::unavailable(status.message()),
+        _ => status,
+    }))
 }
 
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {

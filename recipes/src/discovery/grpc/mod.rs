@@ -34,11 +34,11 @@ options! {
     /// Options of a [`GrpcChannel`].
     ChannelOptions {
         /// Sets the time limit for a connection to an instance, with the lookup of its name and
-        /// TLS. On Linux, a connection also ends if its host acknowledges no data for this time.
-        /// Default: `1s`.
+        /// TLS. Default: `1s`.
         connect_timeout(Duration): Duration = Duration::from_secs(1), as "humantime_serde";
         /// Sets how long a call without a deadline of its own waits for the beginning of the
-        /// response. A stream of responses may last longer. Default: `10s`.
+        /// response. On Linux, a connection also ends if its host accepts no data for this time.
+        /// Default: `10s`.
         timeout(Duration): Duration = Duration::from_secs(10), as "humantime_serde";
     }
 }
@@ -62,6 +62,10 @@ options! {
 /// | no response within the `timeout` | `DEADLINE_EXCEEDED` | yes |
 /// | the call's own deadline, from `Request::set_timeout` | `DEADLINE_EXCEEDED` | no |
 /// | the instance answers with a status | that status | no |
+/// | the connection breaks during a stream of responses | `UNAVAILABLE` | no |
+///
+/// As with a `Channel`, both time limits end with the beginning of the response. To notice an
+/// instance that freezes during a stream, give its endpoint an `http2_keep_alive_interval`.
 pub struct GrpcChannel<P = Value>(BalancedService<InstanceChannel, P>);
 
 impl<P: DeserializeOwned> Provider<P> {
