@@ -27,6 +27,12 @@ pub(crate) async fn list_descendants(
             Ok(Response::Children(names)) => names,
             // The znode was deleted after its parent was listed.
             Err(ErrorCode::NO_NODE) => continue,
+            Err(ErrorCode::NO_AUTH) => {
+                return Err(io::Error::other(format!(
+                    "cannot look for leaks below {parent:?}, because its ACL hides its children: \
+                     delete or open that znode at the end of the test"
+                )));
+            }
             other => {
                 let text = format!("getChildren {parent:?}: {other:?}");
                 return Err(io::Error::other(text));

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use zk_client::{Client, Result};
+use zk_client::{Acl, Client, Id, Perms, Result};
 use zk_testkit::{TestServer, run_with_leak_check};
 
 #[zk_testkit::test(check_leaks)]
@@ -31,6 +31,15 @@ async fn without_the_leak_check_a_test_may_leave_anything_behind(zk: Client) -> 
 fn a_znode_that_is_left_fails_the_test() {
     run_with_leak_check("test", Duration::ZERO, async |zk, _| {
         zk.create("/a", "").await.unwrap();
+    });
+}
+
+#[test]
+#[should_panic(expected = r#"below "/test/a", because its ACL hides its children"#)]
+fn a_znode_that_hides_its_children_fails_the_test() {
+    run_with_leak_check("test", Duration::ZERO, async |zk, _| {
+        let acl = [Acl::new(Perms::ADMIN, Id::anyone())];
+        zk.create("/a", "").acl(acl).await.unwrap();
     });
 }
 

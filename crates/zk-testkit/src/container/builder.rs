@@ -87,7 +87,7 @@ impl Builder {
 
     /// Creates a new root on the ensemble that all tests with these settings share, also across
     /// processes. The first test starts it, and it is removed about 10 s after the last process
-    /// that has used it. Its servers delete empty containers at once, and not after a minute.
+    /// that has used it. Its servers do not sync their logs, and delete empty containers at once.
     ///
     /// # Errors
     /// As [`start`](Self::start), and [`Error::Io`].

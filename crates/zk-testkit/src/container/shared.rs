@@ -18,8 +18,9 @@ use crate::leaks::{CLEANUP_TIMEOUT, POLL_INTERVAL, list_descendants};
 use crate::raw::{self, AsyncRawClient};
 use crate::test_runtime::{assert_success, block_on};
 
-/// The servers delete empty containers at once, as those of `check_leaks` in the test process do.
-const CONTAINER_FLAGS: &str = "-Dznode.container.checkIntervalMs=100 \
+/// Like the servers of the attribute in the test process, these do not sync their logs, and delete
+/// empty containers at once. Each leak check waits for that.
+const SERVER_FLAGS: &str = "-Dzookeeper.forceSync=no -Dznode.container.checkIntervalMs=5 \
     -Dznode.container.maxPerMinute=60000 -Dznode.container.maxNeverUsedIntervalMs=1000";
 
 /// A new, empty root on an ensemble that tests share. Made by [`Builder::start_shared`], or by
@@ -48,7 +49,7 @@ impl SharedEnsemble {
     /// The root begins with `name`.
     pub(super) async fn start(settings: Builder, name: &str) -> Result<Self, Error> {
         let shared = Self {
-            ensemble: join_or_start(settings.with_jvm_flags(CONTAINER_FLAGS)).await?,
+            ensemble: join_or_start(settings.with_jvm_flags(SERVER_FLAGS)).await?,
             root: format!("/{name}-{:016x}", rand::random::<u64>()),
         };
         let mut raw = shared.connect_raw().await?;
