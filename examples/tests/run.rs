@@ -274,7 +274,6 @@ async fn dns_answers_contain_only_working_hosts() {
 }
 
 #[tokio::test]
-#[expect(clippy::disallowed_methods, reason = "a DNS client opens a socket")]
 async fn the_dns_server_answers_only_for_its_zone_class_and_edns_version() {
     let server = TestServer::start().await.unwrap();
     let arguments = [&*server.connect_string(), "dns", "0"];

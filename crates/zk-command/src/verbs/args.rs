@@ -220,7 +220,8 @@ pub(crate) enum Verb {
         #[arg(short = '?', hide = true, action = ArgAction::Help)]
         help_as_zkcli: Option<bool>,
         /// The znode
-        #[arg(default_value = "/")]
+        // For zkCli.sh, an empty variable of a script must not list the root.
+        #[arg(default_value = (!zkcli::is_active()).then_some("/"), required = zkcli::is_active())]
         path: String,
         #[command(flatten)]
         legacy_watch: LegacyWatchArg,

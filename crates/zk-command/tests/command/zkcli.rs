@@ -51,6 +51,8 @@ async fn a_command_has_the_lines_the_streams_and_the_exit_code_of_apache() {
     }
     let unknown = run_zkcli(&server, "ls2 /", "").await;
     unknown.assert_exit(127, "\nCommand not found");
+    let no_path = run_zkcli(&server, "ls -R", "").await;
+    no_path.assert_exit(1, "<PATH>");
     let extra_word = run_zkcli(&server, "set /a two words", "").await;
     extra_word.assert_exit(1, "too many words");
 }

@@ -19,7 +19,7 @@ pub(super) fn read(
 ) -> Result<(), String> {
     let blocks = parse_blocks(path, content)?;
     if blocks.is_empty() {
-        return Err("it is not in PEM, PKCS12 or JKS".to_owned());
+        return Err("it is not in PEM, PKCS12 or JKS, or all its blocks were skipped".to_owned());
     }
     for block in blocks {
         let der = block.contents().to_vec();
