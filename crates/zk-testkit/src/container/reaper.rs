@@ -4,12 +4,12 @@
 //! the same engine. A function that runs before `main` takes that process over.
 //!
 //! ```text
-//!  test process                            reaper
-//!   starts the reaper ───────────────────►  reaches the engine
-//!   creates network and containers ◄──────  prints READY_LINE
-//!   ends, or drops the ensemble ─────────►  reads the end of its input
-//!                                           waits until a shared ensemble is idle
-//!                                           removes all that has the owner's label
+//! test process                        reaper
+//! starts the reaper              ──►  reaches the engine
+//! creates network and containers ◄──  prints READY_LINE
+//! ends, or drops the ensemble    ──►  reads the end of its input
+//!                                     waits until a shared ensemble is idle
+//!                                     removes all that has the owner's label
 //! ```
 
 use std::io::{self, BufRead, BufReader, Write};

@@ -91,11 +91,10 @@ impl<P: DeserializeOwned> Provider<P> {
     ///
     /// The options replace the `connect_timeout` of an endpoint. Of its settings for sockets, only
     /// `tcp_nodelay` and those for TCP keepalive apply.
-    pub fn channel_with_endpoints(
-        &self,
-        options: ChannelOptions,
-        endpoint: impl Fn(&ServiceInstance<P>) -> Result<Endpoint, BoxError> + Send + Sync + 'static,
-    ) -> GrpcChannel<P> {
+    pub fn channel_with_endpoints<F>(&self, options: ChannelOptions, endpoint: F) -> GrpcChannel<P>
+    where
+        F: Fn(&ServiceInstance<P>) -> Result<Endpoint, BoxError> + Send + Sync + 'static,
+    {
         let service =
             self.service(move |instance| Ok(InstanceChannel::new(endpoint(instance)?, &options)));
         GrpcChannel(service.failure_if(|error| !error.is::<CallerError>()))
