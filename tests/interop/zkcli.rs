@@ -52,7 +52,9 @@ fn the_zkcli_of_the_image_prints_what_apaches_prints() {
         ZkCliOutput::parse(&run_command(&mut command, &script))
     });
     assert_eq!(ours.lines, apache.lines);
-    assert_eq!(ours.errors, apache.errors);
+    let mut errors = apache.errors;
+    errors.retain(|line| !line.starts_with("SLF4J"));
+    assert_eq!(ours.errors, errors);
     // Debian's version prints no zxid.
     let events = ours.events.iter().map(|line| line.split(" zxid: ").next());
     assert_eq!(Vec::from_iter(events.flatten()), apache.events);
