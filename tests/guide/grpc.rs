@@ -7,11 +7,9 @@ use std::future::pending;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use futures::future::join_all;
 use http_body_util::StreamBody;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
 use tonic::body::Body;
 use tonic::client::Grpc;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -188,8 +186,9 @@ async fn all_calls_to_a_silent_host_share_one_connect_timeout(zk: Client) {
     let channel = open_channel(&zk, patient_options().connect_timeout(SHORT));
 
     // These are more than the buffer of tonic holds. One attempt for each would take 400 s.
-    let calls = join_all((0..2_000).map(|_| call(&channel, "/ping", None)));
-    for status in timeout(Duration::from_secs(60), calls).await.unwrap() {
+    let calls = futures::future::join_all((0..2_000).map(|_| call(&channel, "/ping", None)));
+    let statuses = tokio::time::timeout(Duration::from_secs(60), calls).await;
+    for status in statuses.unwrap() {
         assert_eq!(status.code(), Code::Unavailable, "{status}");
     }
 
