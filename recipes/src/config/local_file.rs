@@ -103,6 +103,7 @@ fn follow_symlink(path: PathBuf) -> PathBuf {
 }
 
 /// The value may be a secret, so the replacement gets no more readers than the file had.
+#[cfg_attr(not(unix), expect(unused_variables, reason = "no modes"))]
 fn write_like(path: &Path, temporary: &Path, data: &[u8]) -> io::Result<()> {
     let mut options = File::options();
     #[cfg(unix)]
