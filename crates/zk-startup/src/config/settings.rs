@@ -343,12 +343,17 @@ impl RawSetting {
         match self.name.strip_prefix("metricsProvider.") {
             // Only the exporter reads these keys.
             Some(name) => !has_exporter && name != "className",
-            // `validate` reads the other properties as Java does.
-            None if self.is_property() => {
-                table::is_protection(self.key) || matches!(self.key.status, KeyHandling::Refused(_))
-            }
+            None if self.is_property() => self.would_refuse_empty_value(),
             None => self.name == "oraclePath",
         }
+    }
+
+    /// `validate` reads the empty value of each other property as Java does.
+    fn would_refuse_empty_value(&self) -> bool {
+        let key = self.key;
+        let is_required_name = key.format == ValueFormat::Text && key.default_text().is_some();
+        let is_invalid = is_required_name || key.parse_value("").is_none();
+        matches!(key.status, KeyHandling::Refused(_)) || table::is_protection(key) && is_invalid
     }
 
     /// Whether Apache's server keeps the setting as a system property, without a check.
