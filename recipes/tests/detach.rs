@@ -12,6 +12,7 @@ use zk_testkit::Direction;
 
 use crate::common::{
     LOCK_DIR, client_builder, or_timeout, poll_then_drop, start_direct_and_proxied,
+    use_test_runtime,
 };
 
 #[tokio::test]
@@ -98,9 +99,12 @@ async fn a_session_whose_lock_cannot_be_deleted_is_not_handed_over() {
 
 #[tokio::test]
 async fn a_persistent_node_stays_although_its_task_ends_while_the_detach_waits_for_replies() {
+    use_test_runtime();
     let (_server, zk, old) = start_direct_and_proxied().await;
     let node = PersistentNode::new(&old.zk, "/node", "");
-    node.ready().await.unwrap();
+    // Afterwards, the task has its watch and waits for no reply.
+    node.set("new").await.unwrap();
+    old.wait_for_replies().await;
     let paused = old.proxy.pause_frames(Direction::ToClient);
     let _unanswered = old.zk.sync("/").submit();
     let resume_after_task = async {

@@ -469,7 +469,7 @@ async fn a_dump_reads_a_limited_number_of_bytes_ahead_and_a_quiet_tree_once() {
 async fn a_load_that_fails_midway_does_not_say_that_nothing_has_changed() {
     let server = TestServer::start().await.unwrap();
     let proxy = server.proxy().await.unwrap();
-    let _failure = proxy.inject_error(OpCode::SET_ACL, ErrorCode::THROTTLED_OP);
+    let _failure = proxy.inject_error(OpCode::SET_ACL, ErrorCode::INVALID_ACL);
     let input = ["/a", "/a/1"].map(|path| dump_line(path, "", READ_ONLY));
     let args = ["--json", "--server", &proxy.connect_string(), "load"];
     let loaded = run_zk_with_input(&server, &args, &input.concat()).await;
