@@ -107,7 +107,10 @@ async fn a_persistent_node_stays_although_its_task_ends_while_the_detach_waits_f
     old.wait_for_replies().await;
     let paused = old.proxy.pause_frames(Direction::ToClient);
     let _unanswered = old.zk.sync("/").submit();
+    let session = old.zk.session();
     let resume_after_task = async {
+        session.ended().await;
+        node.set("late").await.unwrap_err();
         assert!(node.ended().await.is_closed());
         drop(paused);
     };
