@@ -43,7 +43,7 @@ struct Shell {
     out: Printer,
     session: Option<CliSession>,
     /// Whether the last attempt to connect has failed.
-    is_unreachable: bool,
+    has_failed_to_connect: bool,
     events: mpsc::Sender<WatchItem>,
     prints_watches: bool,
     history: Vec<String>,
@@ -138,7 +138,7 @@ pub(crate) async fn run_one_verb(options: &GlobalOptions, verb: ShellLineVerb) -
     let result = match (connected, verb) {
         (Ok(()), ShellLineVerb::Verb(verb)) => shell.run_verb(verb).await,
         (Ok(()), ShellLineVerb::Shell(verb)) => shell.run_shell_verb(verb).await.map(drop),
-        (Err(error), ShellLineVerb::Verb(verb)) if shell.is_unreachable => {
+        (Err(error), ShellLineVerb::Verb(verb)) if error.is_unreachable() => {
             print_notice(options.json, format_args!("{error}"));
             shell.run_verb(verb).await
         }
@@ -154,7 +154,7 @@ impl Shell {
             options: options.clone(),
             out: Printer::new(options.json),
             session: None,
-            is_unreachable: false,
+            has_failed_to_connect: false,
             events,
             prints_watches: true,
             history: Vec::new(),
@@ -200,7 +200,7 @@ impl Shell {
         self.close_on_request().await?;
         let opening = CliSession::open(&self.options, self.events.clone());
         let opened = run_until_ctrl_c(opening).await;
-        self.is_unreachable = opened.as_ref().is_err_and(CliError::is_unreachable);
+        self.has_failed_to_connect = opened.is_err();
         let session = opened?;
         let state = match session.chroot_handle().state() {
             State::ConnectedReadOnly => "ConnectedReadOnly",
@@ -281,7 +281,7 @@ impl Shell {
     fn refuse_without_session(&self, verb: &Verb) -> Result {
         if !zkcli::is_active() {
             usage_error("Not connected: use connect")
-        } else if self.is_unreachable {
+        } else if self.has_failed_to_connect {
             Err(ZkCliError::NoConnection(verb.path().unwrap_or("/").to_owned()).into())
         } else {
             let message = "Not connected".to_owned();

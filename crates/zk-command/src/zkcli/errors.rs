@@ -10,7 +10,7 @@ use crate::error::{CliError, print_notice, print_to_stderr};
 pub(crate) enum ZkCliError {
     #[error("{USAGE}\nCommand not found: Command not found {0}")]
     UnknownCommand(String),
-    /// No server was reached. The text is the path of the command.
+    /// No session was opened. The text is the path of the command.
     #[error("KeeperErrorCode = ConnectionLoss for {0}")]
     NoConnection(String),
     #[error("KeeperErrorCode = No such watcher for {0}")]

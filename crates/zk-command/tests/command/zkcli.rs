@@ -76,3 +76,18 @@ async fn without_a_server_each_command_reports_a_connection_loss() {
         assert!(!run.out.contains("SyncConnected"), "{}", run.out);
     }
 }
+
+#[tokio::test]
+async fn a_script_fails_if_its_settings_allow_no_session_but_not_after_its_own_close() {
+    let server = TestServer::start().await.unwrap();
+    let arguments = "-client-configuration /no/such/file";
+    let run = run_zkcli(&server, arguments, "create /a\n").await;
+    run.assert_exit(1, "/no/such/file");
+
+    let closed = run_zkcli(&server, "", "close\ncreate /a\n").await;
+    assert!(
+        closed.text().ends_with("\nNot connected\n"),
+        "{}",
+        closed.out
+    );
+}
