@@ -2,7 +2,6 @@
 #![expect(clippy::disallowed_methods, reason = "it opens sockets")]
 
 use std::collections::BTreeMap;
-use std::iter::zip;
 use std::time::Duration;
 
 use anyhow::anyhow;
@@ -12,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use zk_client::HostPort;
 use zk_proto::ServerId;
-use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer};
+use zk_proto::quorum::{Address, EnsembleConfig, EnsembleServer, ServerRole};
 use zk_survey::{ReportedValues, ServerMode, ServerStatus};
 
 use super::change::JoiningServer;
@@ -194,10 +193,7 @@ pub(super) async fn query_voters(
     options: &GlobalOptions,
     config: &EnsembleConfig,
 ) -> Result<VoterStates> {
-    let mut addresses = BTreeMap::new();
-    for (id, server) in config.participants() {
-        addresses.insert(id, find_voter_address(options, config, id, server).await?);
-    }
+    let addresses = find_voter_addresses(options, config).await?;
     let queries = addresses.into_iter().map(async |(id, address)| {
         let Some(address) = address else {
             let reason = "none of the servers in --server that answer has this id";
@@ -210,39 +206,58 @@ pub(super) async fn query_voters(
 }
 
 /// If members share a host and their lines do not tell them apart, the servers in `--server` show
-/// their ids. Returns `None` if none of them has this id.
-async fn find_voter_address(
+/// their ids. A voter has no address if none of them has its id.
+async fn find_voter_addresses(
     options: &GlobalOptions,
     config: &EnsembleConfig,
-    id: ServerId,
-    server: &EnsembleServer,
-) -> Result<Option<Address>> {
-    let address = find_client_address(options, server)?;
-    let mut sharing_count = 0;
-    for member in config.servers().values() {
-        sharing_count += usize::from(find_client_address(options, member)? == address);
-    }
+) -> Result<BTreeMap<ServerId, Option<Address>>> {
     let access = EnsembleAccess::new(options)?;
     let named = access.named_addresses();
-    let is_in_line = server.reachable_client_address().as_ref() == Some(&address);
-    let on_host = named.iter().filter(|named| named.host == address.host);
-    if sharing_count == 1 && (is_in_line || on_host.count() <= 1) {
-        return Ok(Some(address));
+    let mut members = Vec::new();
+    for (&id, server) in config.servers() {
+        members.push((id, server, find_client_address(options, server)?));
     }
-    if named.len() < sharing_count {
-        return Err(anyhow!(
-            "{sharing_count} members share the host {}, and their lines lack their client ports: \
-             list the client ports of all members in --server",
-            address.host
-        )
-        .into());
+
+    let mut addresses = BTreeMap::new();
+    let mut ambiguous_ids = Vec::new();
+    for (id, server, address) in &members {
+        if server.role() != ServerRole::Participant {
+            continue;
+        }
+        let sharing = members.iter().filter(|(_, _, other)| other == address);
+        let sharing_count = sharing.count();
+        let is_in_line = server.reachable_client_address().as_ref() == Some(address);
+        let on_host = named.iter().filter(|named| named.host == address.host);
+        if sharing_count == 1 && (is_in_line || on_host.count() <= 1) {
+            addresses.insert(*id, Some(address.clone()));
+        } else if named.len() >= sharing_count {
+            ambiguous_ids.push(*id);
+        } else {
+            return Err(anyhow!(
+                "{sharing_count} members share the host {}, and their lines lack their client \
+                 ports: list the client ports of all members in --server",
+                address.host
+            )
+            .into());
+        }
     }
-    let identities = named
-        .iter()
-        .map(|named| access.read_identity_in_session(named));
-    let mut identified = zip(named, join_all(identities).await);
-    let found = identified.find(|(_, answer)| answer.as_ref().is_ok_and(|member| member.id == id));
-    Ok(found.map(|(address, _)| address.clone()))
+    if !ambiguous_ids.is_empty() {
+        let mut identified = identify_named_servers(&access).await;
+        for id in ambiguous_ids {
+            addresses.insert(id, identified.remove(&id));
+        }
+    }
+    Ok(addresses)
+}
+
+/// The servers in `--server` that answer, by their ids.
+async fn identify_named_servers(access: &EnsembleAccess) -> BTreeMap<ServerId, Address> {
+    let identify = async |address: &Address| {
+        let identity = access.read_identity_in_session(address).await.ok()?;
+        Some((identity.id, address.clone()))
+    };
+    let answers = join_all(access.named_addresses().iter().map(identify)).await;
+    answers.into_iter().flatten().collect()
 }
 
 /// The client port of a member. A line contains no TLS port, and may contain no port at all. The
