@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use super::builder::ImageName;
 use super::environment::{connect_to_engine, keeps_containers};
 use super::owner::{CREATION_TIME_MAX, OWNER_LABEL, OwnerId};
-use super::reaper::Reaper;
+use super::reaper::ReaperProcess;
 use super::{ENSEMBLE_LABEL, Error, block_on_other_thread};
 use crate::port::{PORTS, ReservedPort};
 
@@ -35,7 +35,7 @@ pub(super) struct Network {
     pub(super) tools_image: ImageName,
     owner: OwnerId,
     /// `None` if the user keeps the containers.
-    reaper: Option<Reaper>,
+    reaper: Option<ReaperProcess>,
     subnet: Ipv4Addr,
     first_port: u16,
     tried_port_count: AtomicUsize,
@@ -52,7 +52,7 @@ impl Network {
         let reaper = if keeps_containers() {
             None
         } else {
-            Some(Reaper::start(owner).await?)
+            Some(ReaperProcess::start(owner).await?)
         };
         let mut attempts = 0;
         loop {

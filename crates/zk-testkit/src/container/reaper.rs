@@ -35,9 +35,9 @@ const REMOVAL_BACKOFF: Duration = Duration::from_secs(2);
 
 /// The reaper begins its work when this value is dropped or its process ends.
 #[derive(Debug)]
-pub(super) struct Reaper(Option<Child>);
+pub(super) struct ReaperProcess(Option<Child>);
 
-impl Reaper {
+impl ReaperProcess {
     /// Returns when the reaper has reached the engine.
     pub(super) async fn start(owner: OwnerId) -> Result<Self, TestcontainersError> {
         Self::try_start(owner).await.map_err(|error| {
@@ -67,7 +67,7 @@ impl Reaper {
     }
 }
 
-impl Drop for Reaper {
+impl Drop for ReaperProcess {
     fn drop(&mut self) {
         if let Some(mut child) = self.0.take() {
             // This closes the reaper's input, and later keeps it from becoming a zombie.
