@@ -194,11 +194,12 @@ proptest! {
         let disk = MemoryFileSystem::new();
         StorageServer::start(&disk).append_batch(1, 10).unwrap();
         disk.put_file(&data_path(name), &[start, &rest].concat());
-        drop(StorageServer::start_with(&disk, config()));
         let reader = TxnLogReader::open(&disk, &data_path(name)).unwrap();
         prop_assert!(reader.count() < 3000);
         // The parts of an invalid snapshot do not matter.
         prop_assert!(read_snapshot(&disk, Path::new(&data_path(name)), |_, _| Ok(())).is_err());
+        // Recovery comes last, because it removes a newest log without a complete transaction.
+        drop(StorageServer::start_with(&disk, config()));
     }
 }
 
